@@ -71,7 +71,7 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
   })
   // Remove the key file while this server still holds the port. After that, the file may belong to the next node that listens on the port.
   fastify.addHook('preClose', (done) => {
-    // A cluster worker leaves the key file in place, because other workers may still be listening on this port.
+    // A worker of Node's `cluster` module leaves the admin key file in place, because other workers may still be listening on this port.
     if (!cluster.isWorker) for (const [listener, key] of writtenKeys) removeAdminKey(listener, key)
     isClosed = true
     done()

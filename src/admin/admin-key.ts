@@ -39,7 +39,7 @@ export function keyFileDisplayPath(listener: Listener): string {
   return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${keyFileName(listener)}`
 }
 
-/** Writes a new key to the key file and returns the key. Throws if a file system operation fails. */
+/** Writes a new admin key to its file and returns the key. Throws if a file system operation fails. */
 export function writeAdminKey(listener: Listener): string {
   makeFolder(folder())
   restrictAccess(folder())
@@ -64,8 +64,8 @@ export function readTrustedAdminKey(listener: Listener): string | null {
 }
 
 /**
- * Reads the key that a client should send, or returns null if there is no key. The file may belong to another user, for
- * example if the client runs as root.
+ * Reads the admin key that a client should send, or returns null if there is none. The key's file may belong to another
+ * user, for example if the client runs as root.
  */
 export function readAdminKey(listener: Listener): string | null {
   try {
@@ -79,7 +79,7 @@ export function removeAdminKey(listener: Listener, key: string): void {
   try {
     if (readAdminKey(listener) === key) rmSync(keyFilePath(listener))
   } catch {
-    // A leftover key file is harmless, because no node accepts its key.
+    // A leftover admin key file is harmless, because no node accepts the key in it.
   }
 }
 

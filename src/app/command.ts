@@ -175,8 +175,9 @@ export interface CommandOptions<
   /** The timeout for `load`, `save` or `run`, in milliseconds. Default: the app's `handlerTimeoutMs`. */
   readonly timeoutMs?: number | undefined
   /**
-   * Returns the cache keys that this command invalidates, in the form that the query's `key` builds. The cached results
-   * are dropped before the outcome is sent. If the keys depend on the decision, use `accept(result, { invalidates })`.
+   * Returns the cache keys that this command invalidates, in the same form as the query's `key` function returns them.
+   * The cached results are dropped before the outcome is sent. If the keys depend on what the handler decides, use
+   * `accept(result, { invalidates })`.
    */
   readonly invalidates?:
     | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => readonly string[])

@@ -23,7 +23,10 @@ export interface QueryDefinition<
    * is refused with 401 or 403. Default: every caller is allowed.
    */
   readonly caller?: CallerSchema | undefined
-  /** The tables that `load` reads with `get` and `find`. `load` receives the tables and the databases in the same object. */
+  /**
+   * The tables that the query's `load` function reads with `get` and `find`. `load` receives the tables and the
+   * databases in the same object.
+   */
   readonly tables?: Tables | undefined
   /** The databases on which `load` can run arbitrary read-only SQL. */
   readonly databases?: H | undefined

@@ -11,8 +11,8 @@ import { withUserCodeTimeout } from './user-code-timeout.ts'
 const issuesMax = 20
 
 /**
- * Error codes with which an owner reports its own state, and to which nodes react. If a schema throws such an error,
- * the error comes from another app and must not be passed on with its code.
+ * Error codes with which an owner reports its own state, and to which nodes react. If a validation schema throws such
+ * an error, the schema got it from another app, so the error must not be passed on with its code.
  */
 const ownerErrorCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed', 'command-unknown'])
 

@@ -93,9 +93,9 @@ export class NodeDiscovery {
   }
 
   /**
-   * Returns the node with its resolved addresses, or the reason why a balancer cannot use the node. `routes` is the
-   * path of Headrace's server plugin on the node that returned the list of nodes, or null if that node runs Headrace's
-   * own server.
+   * Returns the node with its resolved addresses, or the reason why a balancer cannot use the node. `routes` describes
+   * the node that supplied the list of nodes: it is the URL path at which that node mounts Headrace's server plugin, or
+   * null if that node runs Headrace's own server.
    */
   async #locate(
     { name, state, url, operationsUrl, ownServer }: NodesDocument['nodes'][number] & Urls,

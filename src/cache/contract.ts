@@ -37,7 +37,10 @@ export interface LeaseRequest {
   readonly minVersion: number
   /** How long the lease lasts unless it is extended, in milliseconds. */
   readonly leaseMs: number
-  /** If true, the load lease is acquired even if the stored value is a hit. Used for an early refresh. */
+  /**
+   * If true, the lease to load the key's value is acquired even if the stored value is a cache hit. Used to refresh a
+   * value before it expires.
+   */
   readonly refresh: boolean
   /** How long a version floor is retained after it was last raised, in milliseconds. Default: `floorKeepMsDefault`. */
   readonly floorKeepMs?: number
@@ -74,8 +77,9 @@ export interface FillRequest {
   /** If true, also raises the key's version floor to `version`, because the value being set is the newest one. */
   readonly raise: boolean
   /**
-   * True if the value that was cached when this load acquired its lease has been invalidated through a tag or its
-   * namespace. The newly loaded value may then replace it even with a lower version.
+   * True if the previously cached value was invalidated through one of its tags or through its namespace. This refers
+   * to the value that was cached when this load acquired its lease. The newly loaded value may then replace it even
+   * with a lower version.
    */
   readonly replaces?: boolean
   readonly body: Uint8Array
@@ -184,13 +188,14 @@ export interface CacheBus {
 
 export interface BusListener {
   /**
-   * True if a node relies on receiving every invalidation message for as long as it holds its lease from the cache's
-   * bus. The bus may have lost track of some nodes, so `publish` then also waits until their leases have expired.
+   * True if this node relies on receiving every cache invalidation for as long as it holds its lease from the
+   * invalidation bus. If the bus may have lost track of such nodes, `publish` also waits until their leases have
+   * expired.
    */
   readonly strict?: boolean
   /** Applies a message from another node. The message must have taken full effect when this method returns. */
   apply(message: BusMessage): void
-  /** Called when the node loses contact with the bus. From then on, the node may miss messages. */
+  /** Called when the node loses contact with the cache's invalidation bus. From then on, the node may miss messages. */
   lost(reason: string): void
   /** Called when the node connects or reconnects to the bus. `missed` is true if the node may have missed messages. */
   regained(missed: boolean): void

@@ -130,7 +130,8 @@ function plainStep(object: object, indexes: ReadonlyMap<unknown, number>): CopyS
     const index = indexes.get(template[name])
     if (index === undefined) continue
     links.push({ name, index })
-    // Remove the template's reference to the original object. Otherwise that object would stay in memory in addition to its copy.
+    // The shallow copy from which later copies are made (`template`) must not refer to the original nested object. Otherwise that
+    // object would stay in memory in addition to its copy.
     template[name] = null
   }
   return {

@@ -24,8 +24,8 @@ export class HotKeys {
   readonly #indexes = new Map<string, Map<string, number>>()
   readonly #names: { readonly namespace: string; readonly key: string }[] = []
   /**
-   * The keys' request counts are in a separate typed array, because they are scanned for the minimum whenever a key is
-   * sampled that is not tracked yet.
+   * The request count of each tracked cache key. The counts are in a separate typed array, because every sample of an
+   * untracked key scans them for the minimum.
    */
   readonly #counts: Uint32Array
   #total = 0

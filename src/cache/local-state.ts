@@ -31,9 +31,9 @@ export class LocalState {
   readonly #seed: number
 
   /**
-   * If `keepBelow` is true, entries below their version floor are retained, because a get may accept them as stale
-   * values. If `sharedTags` is true, a shared store assigns each cache tag's stamp, the value that changes when the tag
-   * is invalidated.
+   * If `keepBelow` is true, cache entries below their version floor are retained, because a `get` may accept them as
+   * stale values. Each cache tag has a stamp, a value that changes when the tag is invalidated. If `sharedTags` is
+   * true, the stamps are assigned by a shared store.
    */
   constructor(
     namespace: string,

@@ -90,7 +90,8 @@ export class Namespace {
         this.#countHit(entry)
         return Promise.resolve(entry.value as T)
       }
-      // A call with an unknown option is treated as a miss, because the miss path validates the options and rejects the call.
+      // A call with an unknown option is treated as a cache miss, because the code that handles misses validates the options and
+      // rejects the call.
       if (this.#canServe(entry, options, now) && (options === undefined || findUnknownName(options, getNames) === undefined)) {
         this.#countHit(entry)
         if (now >= entry.calmUntil) this.#refreshEarly(entry, load, options, now)
@@ -176,7 +177,8 @@ export class Namespace {
       )
       return this.#tiers.deliver(this.#local, [change])
     }
-    // Track the `set` like an in-flight load, so that an invalidation that arrives in the meantime keeps the value out of L1.
+    // Track this cache `set` like an in-flight load, so that an invalidation that arrives in the meantime keeps the value out of
+    // the in-process tier (L1).
     const flight = this.#local.flights.watch(key, tags, this.#core)
     let current: LoadResult | null = null
     try {

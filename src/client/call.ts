@@ -78,8 +78,9 @@ export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asTex
     result === 'refused' && schemaErrorCodes.has(problemOf(reply)?.code)
   if (exact.length > urlBytesMax) throw new ClientError('parameter-invalid', `${call.name}: ${tooLongMessage(exact)}`)
   let sent = await send(exact, call)
-  // After a schema error, retry the query with every input value as a string. The schema may expect strings. Or the schema is
-  // strict and runs on a node of an earlier release, which treats the URL parameter `$json` as an unknown input field.
+  // After a schema error, retry the query with every input value as a string. There are two possible reasons for the error. The
+  // schema may expect strings. Or a node of an earlier release may have taken the URL parameter `$json` for an input field, which
+  // a strict schema refuses as unknown.
   if (asText !== null && isSchemaError(sent) && performance.now() < endAt) {
     const second = await send(asText, { ...call, timeoutMs: endAt - performance.now() })
     if (!isSchemaError(second)) sent = second

@@ -29,8 +29,8 @@ const exclusiveProbeMs = 250
 /** For load balancing, a refused request counts as waiting on its node for this multiple of the average latency of the served requests. */
 const refusalLatencyFactor = 2
 /**
- * When the client estimates a node's load, each refusal counts as a waiting request for a while. This is that time in
- * milliseconds, as long as no request has been served and so no latency is known.
+ * When the client estimates a node's load, each refusal counts as a waiting request for a while. This is the default
+ * for that duration, in milliseconds. It applies until a request has been served and a latency is known.
  */
 const refusalMsDefault = 1_000
 
@@ -39,8 +39,8 @@ export class Node {
   readonly latency = new MovingAverage(latencyWindowMs)
   inFlight = 0
   /**
-   * The number of this node's recent refusals at the time `refusedAt`. Load balancing counts them as requests that are
-   * waiting at the node. The number decays from that time on.
+   * The number of requests that this node had recently refused, as of the time `refusedAt`. Load balancing counts them
+   * as requests that are waiting at the node. The number decays from that time on.
    */
   refusals = 0
   refusedAt = 0
@@ -167,8 +167,8 @@ export class NodeSelector {
   #choose(now: number, excluded: readonly Node[]): Node | null {
     const available = without(this.#available, excluded)
     const hasChoice = available.length > 0
-    // A request that has already waited for an unresponsive node is not used to probe a failed node, which may be unresponsive
-    // too, unless no other node is available.
+    // Do not use a request to probe a failed node if the request has already waited for an unresponsive node, because the failed
+    // node may be unresponsive too. The exception is when no other node is available.
     if (this.#available.length < this.#all.length && (excluded.length === 0 || !hasChoice)) {
       const isDue = ({ failure, isProbing, cooldownUntil }: Node): boolean =>
         failure !== null && cooldownUntil <= now && !(isProbing && hasChoice)
@@ -200,8 +200,8 @@ export class NodeSelector {
   }
 
   /**
-   * Returns the number of a node's recent refusals that still count as waiting requests. The number decays
-   * exponentially, so each refusal counts for `#refusalMs` on average and no timer is needed.
+   * Returns how many of a node's recent refusals still count toward its load, as if they were waiting requests. The
+   * number decays exponentially, so each refusal counts for `#refusalMs` on average and no timer is needed.
    */
   #refusalsOf({ refusals, refusedAt }: Node, now: number): number {
     return refusals === 0 ? 0 : refusals * Math.exp((refusedAt - now) / this.#refusalMs)

@@ -18,7 +18,7 @@ import { replyBytesMax } from './response-body.ts'
 
 /**
  * The global symbol under which `fetch` finds its dispatcher, for each major version of the undici that Node.js
- * bundles. The fast path is disabled for any other version.
+ * bundles. With any other version, the client does not call the dispatcher directly, and uses `fetch` instead.
  */
 const dispatcherKeys: Readonly<Record<number, symbol>> = {
   6: Symbol.for('undici.globalDispatcher.1'),
@@ -57,8 +57,9 @@ export function platformFetch(): Fetch {
 let cached: { readonly fetch: unknown; readonly key: symbol | undefined } | undefined
 
 /**
- * Returns the dispatcher of the built-in `fetch` of Node.js, which is recognized by the module path in its source text.
- * Returns undefined for any other `fetch`, and before the first call to `fetch` has created the dispatcher.
+ * Returns the undici dispatcher that the built-in `fetch` of Node.js uses. The built-in `fetch` is recognized by a
+ * module path in the function's source text. Returns undefined for any other `fetch`, and before the first call to
+ * `fetch` has created the dispatcher.
  */
 function dispatcherOfFetch(): Dispatcher | undefined {
   const { fetch } = globalThis
@@ -70,7 +71,10 @@ function dispatcherOfFetch(): Dispatcher | undefined {
   return cached.key === undefined ? undefined : (Reflect.get(globalThis, cached.key) as Dispatcher | undefined)
 }
 
-/** Returns the headers to send on the fast path, or null if `fetch` would not send the given headers unchanged. */
+/**
+ * Returns the headers for a request that bypasses `fetch` and goes directly to undici. Returns null if `fetch` would
+ * not send the given headers unchanged.
+ */
 function plainHeaders({ method, headers }: FetchInit): Record<string, string> | null {
   const names = new Set<string>()
   for (const [originalName, value] of Object.entries(headers)) {

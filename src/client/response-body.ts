@@ -27,7 +27,7 @@ export const replyBytesMax = 64 * 1024 ** 2
 export async function readBodyText(reply: ReplyBody): Promise<string | null> {
   const reader = typeof TextDecoder === 'function' ? readerOf(reply.body) : null
   if (reader === null) {
-    // A null `body` means that the size of the response has already been limited.
+    // A null `body` means that there is no stream, and that the size of the response was already limited when it was received.
     if (reply.body === null) return reply.text()
     if (Number(reply.headers.get('content-length')) > replyBytesMax) return null
     const text = await reply.text()

@@ -23,7 +23,10 @@ export class RetryBudget {
     this.#refilledAt = now
   }
 
-  /** Adds the fraction of a retry that each call earns to the retry budget. Called at the start of each call. */
+  /**
+   * Adds a fraction of one retry to the client's retry budget. Called at the start of each client call, so that every
+   * call earns that fraction.
+   */
   deposit(): void {
     this.#reserve = Math.min(reserveMax, this.#reserve + this.#share)
   }

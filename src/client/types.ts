@@ -37,7 +37,7 @@ export interface CommandOptions extends CallOptions {
 
 /**
  * The given call options, but with `headers` in any supported form. `CallOptions` itself declares `headers` as a plain
- * object, because programs read it as one.
+ * object, because existing programs access it as a plain object.
  */
 export type WithAnyHeaders<Options> = Omit<Options, 'headers'> & { readonly headers?: HeadersOption | undefined }
 

@@ -119,8 +119,8 @@ class BufferedReply implements FetchReply {
   }
 
   /**
-   * Exposes the buffered chunks as a stream in `body`. `readBodyText` enforces its size limit on streams, so it then
-   * reports the reply as too long.
+   * Marks the reply as too long, by exposing its buffered chunks as a stream in `body`. `readBodyText` enforces its
+   * size limit on streams, so it then reports that the reply exceeds the limit.
    */
   markTooLong(): this {
     const chunks = this.chunks.values()

@@ -15,7 +15,7 @@ import type { Deadline } from './deadline.ts'
 import type { Node } from './node-selection.ts'
 
 const silentMsMax = 1_000
-/** Nodes that were blocked by the same cause are expected to recover within this many milliseconds of each other. */
+/** Nodes that became unresponsive for the same reason are expected to recover within this many milliseconds of each other. */
 const recoverySpreadMs = 100
 const pollMs = 50
 /**
@@ -24,24 +24,27 @@ const pollMs = 50
  */
 const probeShare = 0.2
 /**
- * Limits how many requests of an unresponsive node are also sent to another node per poll, oldest first. Resending all
- * of them at once would delay the oldest requests. And if the node recovers, the remaining requests need no second
- * attempt.
+ * Limits how many of an unresponsive node's pending requests are also sent to another node in each periodic check,
+ * oldest first. Resending all of them at once would delay the oldest requests. And if the node recovers, the remaining
+ * requests need no second attempt.
  */
 const hedgedPerPollMin = 24
 const hedgedPerPollShare = 0.1
 /**
- * The maximum time between two polls that counts toward a node's unresponsive time, in milliseconds. A longer gap may
- * mean that this process was paused.
+ * The client periodically checks for unresponsive nodes. At most this many milliseconds between two checks count toward
+ * a node's unresponsive time, because a longer gap may mean that this process was paused.
  */
 const pollGapMsMax = 200
 
 /** A pending request that is monitored in order to detect an unresponsive node. */
 export interface WatchedRequest {
   readonly node: Node
-  /** The request's deadline. The detector expires it early if the node becomes unresponsive. */
+  /** The request's deadline. It is expired early if the request's node is found to be unresponsive. */
   deadline: Deadline | null
-  /** True if another node was serving requests when this request's deadline was cut short because its own node had become unresponsive. */
+  /**
+   * This request's deadline is cut short if its node becomes unresponsive. True if another node was serving requests
+   * when that happened.
+   */
   othersResponsive: boolean
 }
 
@@ -49,7 +52,10 @@ class NodeWaits {
   /** The node's pending requests, oldest first. */
   readonly requests = new Set<WatchedRequest>()
   readonly progressAge = new HeartbeatAge<number>()
-  /** A counter that increases when the node serves a request, and when a request is sent to the node while no other request is pending. */
+  /**
+   * A counter whose changes restart the measurement of how long the node has been unresponsive. It increases when the
+   * node serves a request, and when a request is sent to the node while no other request is pending.
+   */
   progress = 0
   /**
    * How long this node had been unresponsive when another node served a request, in milliseconds. Null if no other node
@@ -113,8 +119,8 @@ export class UnresponsiveNodeDetector {
     for (const waits of this.#waits.values()) {
       const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
       if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0 })
-      // Ignore other nodes' responses until this node has been silent for half of `silentMsMax`. They may have been in transit
-      // when all nodes stopped responding, so they do not prove that another node works.
+      // Ignore other nodes' responses until this node has been silent for half of `silentMsMax`. Earlier responses may already
+      // have been in transit when all nodes stopped responding, so they do not prove that another node works.
       else if (hasServed && silentMs >= silentMsMax / 2) waits.otherServedAtMs ??= silentMs
       if (silentMs >= silentMsMax) this.#hedgeRequests(waits, silentMs)
     }

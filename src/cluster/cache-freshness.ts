@@ -53,8 +53,9 @@ export class CacheFreshness {
   }
 
   /**
-   * Records that this node has handed over ownership cleanly, so the cache has dropped every result that the node's own
-   * batches invalidated. If ownership is lost instead, that is not certain for the last batch.
+   * Records that this node has handed over ownership of home cleanly. Its query cache has then dropped every result
+   * that the node's own batches invalidated. If a node loses ownership instead, the invalidations of its last batch may
+   * not have been applied.
    */
   markHandedOver(): void {
     this.#knownBatch = this.#lastOwnedBatch ?? this.#knownBatch

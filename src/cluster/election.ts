@@ -14,9 +14,9 @@ const heartbeatTimeoutMs = 2_000
  */
 const sessionEndedTimeoutMs = 1_500
 /**
- * The heartbeat timeout for an owner whose database session has ended, like `sessionEndedTimeoutMs`, but used by a node
- * that has just started. Such a node has not timed any heartbeats yet, so this timeout is measured on the database
- * server's clock.
+ * How long a node that has just started waits for a heartbeat from an owner whose database session has ended. Other
+ * nodes use `sessionEndedTimeoutMs`. A new node has not timed any heartbeats itself yet, so this timeout is measured on
+ * the database server's clock.
  */
 const sessionEndedAtStartTimeoutMs = 750
 /** The time that a node has to take over after it was named as the owner's successor, in milliseconds. */

@@ -16,9 +16,12 @@ import { backoffMs } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 
-/** The delay between two attempts to check the prerequisites or to take over, in milliseconds. */
+/** The delay between two attempts to check the prerequisites for becoming the owner, or to take over as the owner, in milliseconds. */
 const retryDelayMs = 1_000
-/** The base and maximum backoff after this node has failed as the owner although its prerequisites were met, in milliseconds. */
+/**
+ * The base and maximum backoff between takeover attempts, in milliseconds. It applies after this node has failed as the
+ * owner although it met the prerequisites of ownership.
+ */
 const unexplainedBackoffBaseMs = 2_000
 const unexplainedBackoffMaxMs = 600_000
 
@@ -38,7 +41,10 @@ export class Eligibility {
     return this.#isEligible
   }
 
-  /** True if enough time has passed since the last failure for this node to take over when no other node can. */
+  /**
+   * True if this node's last failure as the owner, or in a takeover, was long enough ago. The node may then take over
+   * again if no other node can.
+   */
   get hasCooledDown(): boolean {
     return performance.now() >= this.#failedAt + retryDelayMs
   }
@@ -57,8 +63,8 @@ export class Eligibility {
   }
 
   /**
-   * Checks the prerequisites of ownership, and resolves with true if they are met. Throws an error that describes a
-   * missing prerequisite. Resolves with false if it is too early to check again.
+   * Checks whether this node meets the prerequisites for becoming the owner, and resolves with true if it does. Throws
+   * an error that describes a missing prerequisite. Resolves with false if it is too early to check again.
    */
   async check(): Promise<boolean> {
     if (this.#isChecking || performance.now() < this.#nextAttemptAt) return false
@@ -69,8 +75,8 @@ export class Eligibility {
       return true
     } catch (error) {
       this.#isEligible = false
-      // Reset the backoff between takeover attempts. The failure is known to come from a missing prerequisite of ownership, and
-      // the node can detect recovery without taking over.
+      // Reset the backoff between takeover attempts. The cause of the failure is known: a prerequisite of ownership is missing.
+      // The node can check whether that prerequisite is met again without attempting a takeover.
       this.#failures = 0
       this.#nextAttemptAt = performance.now() + retryDelayMs
       throw error

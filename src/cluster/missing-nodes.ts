@@ -16,8 +16,8 @@ import type { FailureDetector } from './failure-detector.ts'
 /** A node counts as missing after this long without a heartbeat, in milliseconds. */
 const silentMsMin = 3_000
 /**
- * A new node can replace a node whose last heartbeat is older than this, in milliseconds. A replacement may start
- * before the old node counts as missing.
+ * A newly started node may be counted as the replacement of a node whose last heartbeat is older than this, in
+ * milliseconds. This is needed because a replacement may start before the old node counts as missing.
  */
 const aliveSilentMsMax = 1_000
 /**
@@ -28,8 +28,8 @@ const leavingMsMax = 30_000
 /** A node that has shut down cleanly is assumed to be restarting for up to this long, in milliseconds. */
 const restartMsMax = 120_000
 /**
- * The maximum time for which a node is reported as missing, in milliseconds. The limit is needed because the node's
- * replacement may have started before the node died.
+ * The maximum time for which a node is reported as missing, in milliseconds. Normally the report ends when a new node
+ * starts. The limit is needed because the replacement may have started before the missing node died.
  */
 const missingMsMax = 3_600_000
 

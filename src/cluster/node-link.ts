@@ -58,8 +58,8 @@ const resendDelayMs = 100
  */
 const partitionedAfterMs = 1_000
 /**
- * A command that only newer nodes define is refused once none of those nodes has been able to become the owner for this
- * long, in milliseconds. Until then, it blocks later commands with the same key.
+ * How long a command that only nodes with a newer app version define may wait while none of those nodes can become the
+ * owner, in milliseconds. The command is then refused. Until then, it blocks later commands with the same key.
  */
 const ineligibleMsMax = 5_000
 /** A node is listed as 'gone' after this long without a heartbeat, in milliseconds. */
@@ -140,8 +140,9 @@ export class NodeLink implements Link, CommandHolder {
 
   hold(command: PendingCommand, error: HeadraceError): boolean {
     const { role } = this.#ownership
-    // If this node has ended, or is stopping while it is the owner, no other owner will receive the command. The exception is a
-    // command that a former owner returned with 'owner-changed', which this node still applies.
+    // If this node has shut down, or is stopping while it is the owner, do not hold the command for a later owner, because none
+    // will receive it. The exception is a command that a former owner refused with 'owner-changed', which this node still
+    // applies.
     const isLast = role === 'ended' || (role === 'owner' && this.#lifetime.isClosed && error.code !== 'owner-changed')
     if (isLast || this.#pending.size >= waitingMax) return false
     // The command was already stored in home when the owner released home, so the next owner can report its outcome.
@@ -338,7 +339,8 @@ export class NodeLink implements Link, CommandHolder {
     const { role, owner } = this.#ownership
     if (role === 'owner' && owner !== null) {
       const status = await owner.status()
-      // Ignore the status if ownership was lost during the call. The old owner reports 'failed', but this node keeps running.
+      // Ignore the owner's status if this node lost ownership during the call. The replaced owner reports 'failed', but this node
+      // keeps running.
       if (this.#ownership.owner === owner) return { ...status, ...this.#readiness }
     }
     return {

@@ -29,7 +29,10 @@ export interface OpenAppOptions
   /** Wraps the function that opens a file-based home, for example to retry while the file is in use, or to observe commits in tests. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly nodeIdentity: NodeIdentity
-  /** Stores the last known batch across restarts. Set if the owner process can be restarted. */
+  /**
+   * Stores the number of the last batch that this node knows of, across restarts of the owner process. Present only if
+   * that process can be restarted.
+   */
   readonly lastBatchStore?: LastBatchStore
   /** The version of Headrace. */
   readonly version: string
@@ -45,8 +48,8 @@ export interface RunningApp extends Link {
 }
 
 /**
- * An `outcomesMax` of at least this value is always honored, and never replaced by the current default. This value was
- * the default of an earlier release, so homes have recorded it for apps that did not set the option.
+ * An app's `outcomesMax` of at least this value is always honored, and never replaced by the current default. This
+ * value was the default of an earlier release, so a home may have recorded it even though its app never set the option.
  */
 const alwaysHonoredOutcomesMin = 50_000_000
 

@@ -7,8 +7,8 @@
  */
 
 /**
- * The number of owner heartbeats in home (five per second) to tolerate while the link receives no reply, and then while
- * the link cannot connect.
+ * How many heartbeats the owner may write to home (five per second) before this node gives up on its link to the owner.
+ * The first limit applies while the link receives no reply, and the second while the link cannot reconnect.
  */
 const heartbeatsWithoutReplyMax = 4
 const heartbeatsWithoutConnectionMax = 6
@@ -24,16 +24,17 @@ export class OwnerReachability {
   #heartbeatCount = 0
 
   /**
-   * Resets the count of heartbeats that the owner has written to home without replying over the link. Called when the
-   * owner process has replied or accepted a connection, or when the link is not waiting for the owner.
+   * Resets the count of heartbeats that the owner has written to home while it stayed silent on the link. Called when
+   * the owner process has replied or accepted a connection, or when this node is not waiting for anything from the
+   * owner.
    */
   markReachable(): void {
     this.#heartbeatCount = 0
   }
 
   /**
-   * Records the owner's latest heartbeat in home while the link is waiting for the owner. Returns true if too many
-   * heartbeats have passed without a reply or a connection.
+   * Takes note of the latest heartbeat that the owner has written to home, while the link is waiting for the owner.
+   * Returns true if the owner has written too many heartbeats without replying or accepting a connection.
    */
   isBroken(heartbeat: string, isConnected: boolean, now: number): boolean {
     if (heartbeat === this.#lastHeartbeat || now - this.#lastHeartbeatAt < heartbeatGapMsMin) return false

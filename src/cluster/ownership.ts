@@ -81,13 +81,16 @@ export class OwnershipController {
   #ownsSince = 0
   /** The promise of the most recently started role transition. Never rejects. */
   #transition: Promise<void> = Promise.resolve()
-  /** Also tracks the `Owner` instances that have lost ownership, until they have stopped applying commands. */
+  /** This lifetime also tracks the work of `Owner` instances that have lost ownership, until they have stopped applying commands. */
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
   /** The grace period for stopping. This lifetime closes `stopTimeoutMs` after the node began to stop. */
   readonly #stopGracePeriod = new Lifetime()
   readonly #eligibility: Eligibility
   readonly #readiness: NodeReadiness
-  /** Measures how long ago the last owner released home. The observed value is that owner's id, or null if home has not been released. */
+  /**
+   * Measures how long ago the last owner released home, by tracking when a value last changed. The value is that
+   * owner's id, or null if home has not been released.
+   */
   readonly #vacancyAge = new HeartbeatAge<string | null>()
 
   constructor(dependencies: OwnershipDependencies, pending: PendingQueue) {
@@ -207,7 +210,10 @@ export class OwnershipController {
     if (next !== null) this.#startTransition(() => this.#handOver(next))
   }
 
-  /** True if this node should become the owner because it has newer commands, and is not yet recorded as the successor. */
+  /**
+   * True if this node should become the owner because its newer app defines commands that the owner lacks, and home
+   * does not yet record this node as the owner's successor.
+   */
   get #shouldRequestOwnership(): boolean {
     const { name } = this.#dependencies
     const { clusterState } = this.heartbeats
@@ -340,8 +346,9 @@ export class OwnershipController {
   }
 
   /**
-   * Called when another node has become the owner, or when the state of home is unknown. The old owner refuses its
-   * waiting commands right after this call, and this node keeps them pending for the next owner.
+   * Called when another node has become the owner, or when the state of home is unknown. Right after this call, the
+   * former owner in this process refuses its waiting commands. This node keeps those commands pending, to send them to
+   * the next owner.
    */
   #onOwnershipLost(owner: Owner): void {
     // A node that is shutting down does not take over again, and does not forward commands to another node.
@@ -388,7 +395,7 @@ export class OwnershipController {
   }
 
   async #end(): Promise<void> {
-    // This node may have started a takeover since `resign` was called.
+    // Wait, because this node may have started to take over home since `resign` asked it to give up ownership.
     await this.waitForTransition()
     this.#stopGracePeriod.end()
     this.#peers?.pause()

@@ -37,8 +37,8 @@ interface PeerObservation {
   readonly since: number
   readonly lastHeartbeat: number
   /**
-   * The number of heartbeats observed from this process that cannot have been copied from another database by a logical
-   * replication subscription.
+   * The number of heartbeats observed from this process. A heartbeat does not count if logical replication may have
+   * copied it from another database.
    */
   readonly heartbeatCount: number
 }
@@ -52,8 +52,8 @@ export class PeerChallenge {
   #echoedChallenges: readonly string[] = []
 
   /**
-   * This node's random challenge, and its echoes of the other nodes' challenges. The node writes them into its row in
-   * home, to prove that it uses the same database.
+   * This node's random token (its challenge), and the challenges that it has read from the other nodes. The node writes
+   * them into its row in home. Echoing another node's challenge proves that both nodes use the same database.
    */
   get nodeInfoFields(): Pick<NodeInfo, 'challenge' | 'repeats'> {
     return { challenge: this.#challenge, repeats: this.#echoedChallenges }

@@ -34,8 +34,8 @@ const notAdmittedCodes: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 /** Forwards commands to the owner, and keeps them pending while no owner can accept them. */
 export interface CommandHolder {
   /**
-   * Keeps a command that an owner has refused, in order to resend it. Returns false if the error should go to the
-   * command's caller instead.
+   * Keeps a command that an owner has refused, in order to resend it. Returns false if the refusal should be reported
+   * to the command's caller instead.
    */
   hold(command: PendingCommand, error: HeadraceError): boolean
   /** Returns the error to report to the caller of a command that the owner does not define. Never rejects. */
@@ -143,7 +143,10 @@ export class PendingCommand implements Caller, Taken {
   }
 }
 
-/** The commands that no owner can accept at the moment. Later commands with the same keys wait behind them. */
+/**
+ * The commands that this node holds back because no owner can accept them at the moment. Later commands with the same
+ * keys wait behind them.
+ */
 export class PendingCommands {
   #all: PendingCommand[] = []
   readonly #orderingKeys = new Set<string>()

@@ -42,7 +42,7 @@ export interface ReadinessDependencies {
 /** Describes a failure of an owner, or a failed check of an owner's prerequisites. */
 interface Failure {
   readonly nextAttemptAt: number
-  /** The last batch in home at the time of the failure. */
+  /** The number of the last batch that home had committed at the time of the failure. */
   readonly batch: number
 }
 

@@ -44,7 +44,7 @@ export class FrameDecoder {
     return this.#bytes > 0
   }
 
-  /** Returns the messages that this chunk completes. */
+  /** Buffers a chunk of the stream, and returns the gRPC messages that are now complete. */
   read(chunk: Buffer): Buffer[] {
     this.#chunks.push(chunk)
     this.#bytes += chunk.length

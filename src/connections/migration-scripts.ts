@@ -5,8 +5,8 @@ import { sqliteScript } from './sqlite/migration-steps.ts'
 import type { TablesByEngine } from './migration-steps.ts'
 
 /**
- * If the tables have only one migration step, the script is that step's SQL. Its type is then the literal SQL text,
- * because earlier releases exported that type.
+ * The types of the SQL scripts, by engine. If the tables have only one migration step, the script is that step's SQL.
+ * Its TypeScript type is then the string literal type of that SQL, because earlier releases exported that type.
  */
 type Scripts<T extends TablesByEngine> = {
   readonly [Engine in keyof TablesByEngine]: T[Engine]['steps'] extends readonly [{ readonly sql: infer Sql }] ? Sql : string

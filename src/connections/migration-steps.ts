@@ -31,9 +31,12 @@ export interface Step {
 export interface VersionRecord {
   /** The table that stores the version. If this table does not exist, the version is 0. Null if the version is not stored in a table. */
   readonly table: string | null
-  /** A SQL expression that returns the version. A NULL result counts as 0. */
+  /** A SQL expression that returns the schema version of the tables. A NULL result counts as 0. */
   readonly read: string
-  /** Returns the SQL statements that store the version, each terminated by a semicolon. On MySQL, it must return at most one statement. */
+  /**
+   * Returns the SQL statements that store the schema version of the tables, each terminated by a semicolon. On MySQL,
+   * it must return at most one statement.
+   */
   write(version: number): string
 }
 
@@ -72,7 +75,10 @@ export type TablesByEngine = Readonly<Record<'postgres' | 'mysql' | 'sqlite', Pi
 /** Returns the table version that this release of Headrace requires. */
 export const lastVersion = ({ steps }: Pick<Tables, 'steps'>): number => steps.at(-1)?.version ?? 1
 
-/** `where` names the database, such as PostgreSQL 'stock'. `version` is a placeholder string if a SQL script fills in the number. */
+/**
+ * Builds the error message for tables that a newer version of Headrace has created. `where` names the database, such as
+ * PostgreSQL 'stock'. `version` is a placeholder string if a SQL script fills in the number.
+ */
 export const newerVersionMessage = (tables: Tables, where: string, version: number | string): string =>
   `A newer version of Headrace has created ${tables.name} in ${where}: their format is ${version}, and this version supports up to ${lastVersion(tables)}. Use the newer Headrace; nothing was changed.`
 

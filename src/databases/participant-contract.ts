@@ -23,8 +23,8 @@ import type { Database, DatabaseHandle, ReadDatabase } from './contract.ts'
 export const gidPattern = /^[a-z0-9_]{1,60}$/
 
 /**
- * The permission to write for a partition under a given epoch. A participant that has seen a higher epoch for the
- * partition refuses the write.
+ * The epoch under which a transaction writes for one partition of a deployment. A participant that has seen a higher
+ * epoch for the partition refuses the write.
  */
 export interface PartitionEpoch {
   /** The deployment that the partition belongs to. Deployments that share a database have independent epochs. */
@@ -152,7 +152,10 @@ export interface LockedResource {
 
 /** A transaction that holds locks. A field is null if the engine does not report it, or hides it from this account. */
 export interface LockHolder {
-  /** False if the transaction holds related locks, but is not known to hold the lock that the blocked statement waited for. */
+  /**
+   * False if this transaction is only a possible blocker: it holds related locks, but is not known to hold the lock
+   * that the blocked statement waited for.
+   */
   readonly isSure: boolean
   /** The id of the server session, or null for a prepared transaction. */
   readonly session: number | null
@@ -259,8 +262,8 @@ export interface Participant {
   holders?(resource: LockedResource): Promise<LockHolder[]>
   /**
    * Reports that the server has stopped responding, so that later calls use new connections. Returns a function that
-   * terminates the transactions that are open at this point, if they have still received nothing from the server when
-   * it is called.
+   * terminates the transactions that are open now. That function spares any transaction that has received data from the
+   * server in the meantime.
    */
   doubt?(): () => void
   /** Rolls back open branches, and rejects new calls and calls in flight. Does not wait for the server. Prepared branches stay prepared. */

@@ -25,8 +25,8 @@ export interface ValueType {
     /** Converts an amount that is added to the column, in the same way that `store` converts a new value of the column. */
     amount(value: NonNull): NonNull | typeof unknown
     /**
-     * Adds two column values or increments that `store` or `amount` has converted to the column's type. The sum may be
-     * out of the column's range.
+     * Adds two numbers, each a column value or an increment that has already been converted to the column's type (by
+     * `store` or `amount`). The sum may be out of the column's range.
      */
     sum(a: NonNull, b: NonNull): NonNull
   }
@@ -42,7 +42,7 @@ export interface ColumnSchema {
    * `unknown` for a value that violates NOT NULL or a `>= 0` check constraint.
    */
   store(value: SqlValue): Predicted
-  /** The value of a new row that omits the column. */
+  /** The value that the column gets when a row is inserted without it. */
   readonly defaultValue: Predicted
   /** True if the database may set the column in any write, as it does for a generated column. */
   readonly isComputed: boolean

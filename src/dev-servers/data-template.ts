@@ -23,7 +23,7 @@ export interface DataTemplate {
   readonly folder: string | undefined
   /** The database server's executable. Each build of the executable has its own template for new data folders. */
   readonly program: string
-  /** Everything other than the server program that the content of the data folder depends on. */
+  /** The settings that determine the initial content of a database server's data folder, apart from the server program itself. */
   readonly inputs: readonly string[]
   /** Initialises the empty data folder. */
   initialise(): Promise<unknown>

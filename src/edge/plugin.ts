@@ -138,8 +138,8 @@ async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: 
   const loaded = served.load()
   if (pluginTimeout === 0) return loaded
   if ((await withTimeout(loaded, pluginTimeout / 3)) !== timedOut) return
-  // Other Fastify plugins may also be slow to load. If loading the app's file has failed by the time that those plugins finish,
-  // the server's start still fails.
+  // Other Fastify plugins may also be slow to load, so check again when they have finished. If loading the app's file has failed
+  // by then, the server fails to start.
   fastify.addHook('onReady', async () => {
     await withTimeout(loaded, 0)
   })

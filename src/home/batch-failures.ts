@@ -89,8 +89,9 @@ export class BatchFailures {
   }
 
   /**
-   * Converts a timeout at the end of a transaction branch or savepoint to 'engine-unavailable'. If the error is the
-   * first recorded failure again, it is already classified and is returned unchanged.
+   * Converts a timeout that occurs while a transaction branch or savepoint is being ended to 'engine-unavailable'. If
+   * `error` is the batch's first recorded failure being thrown again, it is already classified and is returned
+   * unchanged.
    */
   translateTimeout(error: unknown): unknown {
     return error === this.first ? error : timeoutAsUnavailable(error)

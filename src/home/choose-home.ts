@@ -34,8 +34,8 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
   if (own === null && existsSync(path)) checkIntegrity(file, true).reader?.close()
   if (own?.isHome !== true) return options.home
   if (await isOurs(own, options)) return null
-  // If the app has no other default home, accept this home file when it lists one of the app's database names. This covers an app
-  // that was renamed or moved to new servers.
+  // The home file in the data directory could not be proven to belong to this app. Use it anyway if the app has no other default
+  // home and the file lists one of the app's database names. This covers an app that was renamed or moved to new servers.
   if (options.home !== null || options.databases.some(({ name }) => own.databases.includes(name))) return options.home
   throw new HeadraceError(
     'data-diverged',
@@ -45,8 +45,8 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
 }
 
 async function isOurs({ identity, isUsed, databases, claims }: HomeSummary, options: HomeOptions): Promise<boolean> {
-  // If the home lists no other databases, only an ownership record (a claim) shows which app owns it. A home written by version
-  // 0.2.0 has no claim.
+  // If the home file lists no other databases, only an ownership record (a claim) in the file shows which app it belongs to. A
+  // home written by version 0.2.0 has no claim.
   const isClaimed =
     claims.includes(claimGidOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
   if (isClaimed && homeServerOf(options) === undefined) return true

@@ -11,7 +11,7 @@ import type { Home, HomeOptions } from './contract.ts'
 /** Distinguishes a node from the other nodes that share home. */
 export interface NodeIdentity {
   readonly name: string
-  /** The id of this run of the node. It stays the same when one of the node's processes is restarted. */
+  /** An id that is new each time that the whole node starts. It stays the same when one of the node's processes is restarted. */
   readonly life: string
   /**
    * Returns true if the node is stopping because of a fatal error. Such a node stays in the node list like a crashed
@@ -109,12 +109,12 @@ export interface ClusterState {
 }
 
 /**
- * Identifies a batch by its number, the ownership term in which it was the latest batch, and the database server that
- * reported it.
+ * Identifies a batch by its number, the ownership term (period of ownership of home) in which it was the latest batch,
+ * and the database server that reported it.
  *
- * The number alone is ambiguous. After a failover, a lagging standby server continues counting from its own last batch,
- * so different batches get the same numbers. The server is needed too, because data that was read after the batch was
- * reported may come from later batches that the standby never received.
+ * The number alone is ambiguous. After a database failover, a lagging replica continues counting from its own last
+ * batch, so different batches get the same numbers. The server is needed too: data that was read from it after it
+ * reported the batch may come from later batches, which the replica never received.
  */
 export interface ObservedBatch {
   readonly server: ClusterState['server']
@@ -128,8 +128,8 @@ export type ServerBatch = Pick<ObservedBatch, 'server' | 'batch'>
 /** The last committed batch that a node knows about. */
 export interface KnownBatch extends ServerBatch {
   /**
-   * The database server that hosted home at the last change of owner before the node saw this batch, or '-' if home did
-   * not record that server.
+   * The database server that hosted home when the owner last changed, as of the time when the node saw this batch. '-'
+   * if home did not record that server.
    */
   readonly takenOn: string
   /** The time when the node first learned of the batch, in milliseconds since 1970. */
@@ -147,7 +147,7 @@ export interface LastBatchStore {
 
 /** The cached query results that have been invalidated in home since a cache last checked. */
 export interface Invalidations {
-  /** The last batch whose invalidations are included. */
+  /** The last batch whose cache invalidations are included in this result. */
   readonly seen: ObservedBatch
   /** The keys of the invalidated query results. Null if the keys cannot be determined, in which case the whole cache must be cleared. */
   readonly keys: readonly string[] | null

@@ -100,16 +100,16 @@ export interface RedriveResult {
   readonly position: number
   readonly key: string
   /**
-   * Undefined if the command was queued again.
+   * Undefined if the redrive queued the dead letter's command again.
    *
-   * Otherwise the id had expired and was reused, and this field is the state of the newer command: 'waiting', or
-   * 'decided' if it was applied or rejected. An id is applied only once, so the dead letter was dropped instead of
+   * Otherwise the command's id had expired and was reused, and this field is the state of the newer command: 'waiting',
+   * or 'decided' if it was applied or rejected. An id is applied only once, so the dead letter was dropped instead of
    * being redriven.
    */
   readonly known: KnownId['known'] | undefined
   /**
-   * True if the dead letter's key was blocked and now resumes, as when a dead letter is dropped with `drop`. If the
-   * redrive queued the command again, this is false only while another dead letter still blocks the key.
+   * True if the dead letter's key was blocked and its commands now resume. `drop` reports the same for a dropped dead
+   * letter. If the redrive queued the command again, this is false only while another dead letter still blocks the key.
    */
   readonly blocked: boolean
 }
@@ -189,7 +189,10 @@ export interface BatchRecord {
    * positions do not change.
    */
   readonly positions?: string | undefined
-  /** The command log's messages before the new read positions that are not valid commands. They are stored as dead events. */
+  /**
+   * The messages from the command log that are not valid commands, and that this commit moves the read positions past.
+   * They are stored as dead events.
+   */
   readonly setAside?: readonly SetAsideEvent[] | undefined
 }
 
@@ -273,7 +276,7 @@ export interface HomeCounts {
 /** The `retry` options for reads while home is unavailable: the total time limit and the delay between attempts. */
 export const readRetryOptions = Object.freeze({ maxElapsedMs: 10_000, baseMs: 50, maxMs: 50 })
 
-/** The counts to report while home is not open. */
+/** The counts of home's contents, such as waiting commands and dead letters, to report while home is not open. */
 export const noCounts: HomeCounts = Object.freeze({
   waiting: 0,
   waitingBytes: 0,
@@ -318,8 +321,8 @@ export interface ServerHealth {
    */
   mustWrite: boolean
   /**
-   * A callback that returns true if a batch was written recently. The periodic probes start when the owner sets this
-   * callback, and stop when home closes.
+   * A callback that returns true if a batch was written recently. The periodic health probes of the database server
+   * start when the owner sets this callback, and stop when home closes.
    */
   hasRecentWrite: (() => boolean) | null
   /**
@@ -343,7 +346,7 @@ export interface Home {
 
   /**
    * Persists commands in the given order. Skips and returns the commands whose id home already has. Suspects are parked
-   * immediately, and their keys are blocked with `retryAt` 0.
+   * immediately, and their keys are blocked with `retryAt` 0, which makes the keys due for a retry at once.
    */
   append(entries: readonly Entry[]): Promise<KnownId[]>
   /**
@@ -356,7 +359,10 @@ export interface Home {
    * exists, even if it exceeds `bytesMax`.
    */
   parked(page: ParkedPage): Promise<Entry[]>
-  /** Marks stored commands as suspects, parks them, and blocks their keys with `retryAt` 0. */
+  /**
+   * Marks stored commands as suspects, parks them, and blocks their keys with `retryAt` 0, which makes the keys due for
+   * a retry immediately.
+   */
   suspect(positions: readonly number[]): Promise<void>
   /** Records that a parked command is about to run alone, and increments its `attempts`. Resolves when the record is on disk. */
   recordAttempt(position: number): Promise<void>
@@ -392,8 +398,8 @@ export interface Home {
   deadLetter(position: number): Promise<DeadLetter | null>
   /**
    * Redrives dead letters in one commit. Each command is parked at its original position with zero attempts, and its
-   * outcome is deleted. Its key resumes (`retryAt` 0) unless another dead letter blocks the key. If a newer command has
-   * reused the id, the dead letter is dropped instead (see `RedriveResult.known`).
+   * outcome is deleted. Its key becomes due for a retry immediately (`retryAt` 0) unless another dead letter blocks the
+   * key. If a newer command has reused the id, the dead letter is dropped instead (see `RedriveResult.known`).
    *
    * `wanted` filters the dead letters. It is called for each existing dead letter in order of position, while nothing
    * else writes to home. The result lists the selected dead letters in the same order.
@@ -411,9 +417,9 @@ export interface Home {
    */
   events(limit: number, after?: number): Promise<QueuedEvent[]>
   /**
-   * Skips the events of the given topics, at a much lower cost than reading them. Returns an event number, at most
-   * `after + spanMax`. All events after `after` and up to that number are waiting to be published to one of these
-   * topics. Events that are stored later get higher numbers.
+   * Skips the events of the given topics, at a much lower cost than reading them. Returns the event number up to which
+   * the caller can skip, at most `after + spanMax`. Every event with a number above `after` and up to the returned
+   * number is waiting to be published to one of these topics. Events that are stored later get higher numbers.
    */
   skipEvents(topics: readonly string[], after: number, spanMax: number): Promise<number>
   /** Deletes the waiting events with the given numbers, after their queue has accepted them. */

@@ -57,8 +57,8 @@ export interface BulkLoad {
   /** Adds the fingerprint (40-bit hash) of a command id. `high` contains its 8 highest bits, and `low` contains the other 32 bits. */
   add(high: number, low: number, place: number): void
   /**
-   * Does a short step of merging the loaded fingerprints into the index. After the last `add`, call this method
-   * repeatedly until it returns false. Lookups may miss fingerprints until then.
+   * Does a small part of the work of merging the bulk-loaded fingerprints (hashes of command ids) into the index. After
+   * the last `add`, call this method repeatedly until it returns false. Lookups may miss fingerprints until then.
    */
   finish(): boolean
 }
@@ -72,8 +72,8 @@ export class FingerprintIndex {
   #floor = 0
   #compactAt = 0
   /**
-   * A scratch buffer for rebuilding one shard of the index. For each command id, it holds the fingerprint bits that the
-   * shard stores, and the number of the group of ids on disk that contains the id.
+   * A scratch buffer for rebuilding one shard of the in-memory id index. It holds two numbers for each command id: the
+   * bits of the id's hash that the shard stores, and the number of the on-disk group in which the id is stored.
    */
   #pairs = new Uint32Array(0)
 
@@ -147,7 +147,7 @@ export class FingerprintIndex {
    * buffer, and is then rebuilt once.
    */
   load(ids: number, places: number): BulkLoad {
-    // Add a margin, because a shard may get slightly more than the average number of fingerprints.
+    // Add a margin to the buffer size, because a shard of the index may get slightly more than the average number of id fingerprints.
     const width = Math.ceil((ids / shardCount) * 1.02 + Math.min(places, ids / shardCount)) + 16
     const stripes = new Int32Array(width * shardCount)
     const used = new Int32Array(shardCount)
@@ -179,8 +179,9 @@ export class FingerprintIndex {
 
   /**
    * Rebuilds a shard of the index of id hashes (fingerprints), dropping expired entries and adding the bulk-loaded
-   * entries in `stripe`. A negative number in `stripe` is `~place`, where `place` identifies a group of ids on disk.
-   * The numbers that follow it are the partial fingerprints of ids in that group.
+   * entries in the array `stripe`. In that array, a negative number starts a group of ids that are stored together on
+   * disk, and is the bitwise complement of the group's number (`~place`). The numbers that follow it are the partial
+   * fingerprints of ids in that group.
    */
   #rebuild(at: number, stripe = noStripe): FingerprintShard {
     // The shards of the index fill at the same rate. Give each shard a different size threshold for its rebuild, so that they do

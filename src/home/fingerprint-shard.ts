@@ -16,8 +16,8 @@ const remainderEnd = 2 ** remainderBits
 const spareBits = 32 - remainderBits
 const bucketEntriesMax = 16
 /**
- * The hash table for new entries of an index shard has capacity for at least `pendingMin` entries. In a large shard, it
- * holds at most `pendingShareMax` of the shard's size.
+ * Each shard of the command id index puts new entries into a small hash table. That table has capacity for at least
+ * `pendingMin` entries. In a large shard, it holds at most the fraction `pendingShareMax` of the shard's entries.
  */
 const pendingMin = 48
 const pendingShareMax = 1 / 12
@@ -50,8 +50,8 @@ export class FingerprintShard {
   #bucketBits = 0
   #count = 0
   /**
-   * The lowest place number (the location of an id on disk) in this shard's buckets. Entries store their place as an
-   * offset from this number.
+   * The lowest place number in this shard of the id index. A place number identifies where on disk a command id is
+   * stored. Entries store their place number as an offset from this number.
    */
   #lowest = 0
   #highest = 0
@@ -60,8 +60,9 @@ export class FingerprintShard {
   #pending = 0
 
   /**
-   * `rebuildFactor` is at least 1. The shard's capacity for new entries is divided by it, so a higher factor makes this
-   * index shard rebuild earlier. Call `fill` once before adding entries.
+   * This shard of the command id index is rebuilt when its space for new entries is full. That space is divided by
+   * `rebuildFactor`, which is at least 1, so a higher factor causes an earlier rebuild. Call `fill` once before adding
+   * entries.
    */
   constructor(rebuildFactor: number) {
     this.#rebuildFactor = rebuildFactor
@@ -80,8 +81,8 @@ export class FingerprintShard {
   }
 
   /**
-   * Returns true if enough of the shard's entries have expired that a rebuild is worthwhile. An entry has expired if
-   * the number of its place (its group of ids on disk) is below `floor`.
+   * Returns true if this shard of the id index has so many expired entries that a rebuild is worthwhile. Each entry
+   * refers to a numbered group of ids on disk, and has expired if that number is below `floor`.
    */
   isStale(floor: number): boolean {
     return this.#count > pendingMin && floor - this.#lowest > (this.#highest + 1 - this.#lowest) * pendingShareMax

@@ -26,8 +26,8 @@ export async function findHome(options: HomeOptions, { named, commands, outcomes
   const path = resolve(options.dataDir, 'journal.sqlite')
   const mayHaveJournal = (existsSync(path) || existsSync(`${path}-wal`)) && !filesOf(options).some((file) => file.path === path)
   const hasJournal = mayHaveJournal && (await (await import('./journal/ownership.ts')).hasJournal(options, commands))
-  // By default, import a 0.1.0 journal into a SQLite file. With a home in PostgreSQL, the app could not use any other database,
-  // and no other app could use that database.
+  // By default, import the journal (the state file of version 0.1.0) into a home in a SQLite file. With a home in PostgreSQL, the
+  // app could not use any other database, and no other app could use that database.
   const defaultHome = hasJournal && homeServerOf(options) !== undefined ? null : options.home
   const home = named ? options.home : await chooseHome({ ...options, home: defaultHome })
   if (hasJournal) await (await import('./journal/import.ts')).importJournal({ ...options, home }, outcomesMax)

@@ -67,9 +67,10 @@ export interface LinkClientOptions {
 /** If the owner takes longer than this to reply to a ping, it may not have read the calls that were sent to it. In milliseconds. */
 const unreadMsMax = 200
 /**
- * Queries have an attempt limit, because the owner validates a query's input itself and could crash on it. `identify`
- * needs no limit, because the owner forwards it to the authenticator. The limit must be high enough for a query to
- * survive a command that repeatedly crashes the owner, which happens five times with the default `retries`.
+ * Limits how often a query is sent to an owner that then crashes, because the owner validates a query's input itself
+ * and could crash on it. `identify` needs no limit, because the owner forwards it to the authenticator. The limit must
+ * be high enough for a query to survive a command that repeatedly crashes the owner, which happens five times with the
+ * default `retries`.
  */
 const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 8 }
 
@@ -204,8 +205,8 @@ export class LinkClient implements Link {
   }
 
   /**
-   * True if the owner may not have read some calls: either calls are in flight and the owner is unresponsive, or
-   * abandoned calls may still reach it.
+   * True if the owner may not have read some of the edge's calls yet. Either calls are in flight and the owner is
+   * unresponsive, or calls that the edge has given up on may still reach the owner.
    */
   get hasUnreadCalls(): boolean {
     if (this.#inFlight.size === 0) return this.#hasAbandonedCalls

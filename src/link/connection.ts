@@ -66,8 +66,8 @@ export class Connection implements ReplyChannel {
       this.#openCalls.clear()
       for (const each of open) {
         if (each instanceof AbortController) each.abort()
-        // Release the caller by persisting its command. Otherwise the disconnected caller would count as waiting until the
-        // command is applied.
+        // Persist the command, so that its disconnected caller stops waiting. Otherwise that caller would count as waiting until
+        // the command is applied.
         else each.handle?.keep()
       }
     })
@@ -84,7 +84,7 @@ export class Connection implements ReplyChannel {
         if (remoteRequest.method === pingMethod) this.sendReply(remoteRequest.number, toEdge.result, '')
         else calls.push(remoteRequest)
       } else {
-        // Start the earlier calls first, because a control message may refer to one of them.
+        // Start the calls that arrived before this control message from the edge, because the message may refer to one of them.
         this.#start(calls.splice(0))
         this.#onControlMessage(kind, frame)
       }
@@ -126,7 +126,8 @@ export class Connection implements ReplyChannel {
       else if (verdict === 'guilty')
         each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input."))
       else {
-        // Start this call alone, after all earlier calls. If it crashes this process too, the next owner can then identify it.
+        // Start this call from the edge alone, after all earlier calls. It may have crashed the previous owner. If it crashes
+        // this process too, the next owner can then identify it.
         this.#startAll(together.splice(0), watch, false)
         this.#startAll([each], each.isFromCaller ? watch : undefined, verdict === 'suspect')
       }
@@ -215,7 +216,10 @@ export class Connection implements ReplyChannel {
     this.#writer.write(this.#frames.take())
   }
 
-  /** Stops starting new calls and stops sending refusals. The edge resends all calls without a reply to the next owner. */
+  /**
+   * Stops starting the edge's new calls, and stops sending refusals to the edge. The edge later resends all unanswered
+   * calls to the next owner.
+   */
   pause(): void {
     this.#paused = true
   }

@@ -79,8 +79,8 @@ export interface Settled {
  */
 export interface Caller {
   /**
-   * For a remote caller: the id of the edge that sent the command, and the command's call number on that edge. Both
-   * stay the same when the command is resent.
+   * For a remote caller: the id of the edge that sent the command, and the sequence number that the edge assigned to
+   * this call. Both stay the same when the command is resent.
    */
   readonly sent?: readonly [client: number, number: number] | undefined
   /**
@@ -207,15 +207,16 @@ export interface NodeStatus {
  */
 export type ListedDeadLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
   /**
-   * True if the dead letter that blocks this letter's key will also be redriven. This letter is then redriven
-   * regardless of the limits on waiting and parked commands.
+   * True if this dead letter's key is blocked by a dead letter that will also be redriven. This dead letter is then
+   * redriven regardless of the limits on waiting and parked commands.
    */
   readonly frees?: boolean
 }
 
 export interface RedrivePage {
   /**
-   * The result for each dead letter at the start of the list. The remaining letters did not fit into this page.
+   * The result of the redrive for each of the first dead letters in the request. The remaining dead letters did not fit
+   * into this page.
    * - 'dropped': the letter's id has been reused, so the letter was dropped.
    * - 'gone': the letter had already been redriven or dropped.
    * - 'later': there is no capacity for the letter yet, and later letters of the same key must not be redriven before
@@ -376,8 +377,8 @@ export interface PreviousOwner {
    */
   readonly suspects: readonly number[] | null
   /**
-   * True if the process was killed externally, or died while validating an input. If false, its batch may be the cause:
-   * the process exited, aborted, hung or ran out of memory.
+   * True if the previous owner process was killed externally, or died while validating an input. If false, its batch
+   * may have caused its death: the process exited, aborted, hung or ran out of memory.
    */
   readonly killed: boolean
 }

@@ -44,11 +44,12 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
     probe(() => node.databases()),
     probe(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? legacyOwnerFindings(node) : Promise.reject(error)))),
   ])
-  // A running process serves the list of nodes from memory. So if not even that probe gets a response, the process is down or hanging.
+  // A running node serves the list of nodes from memory. So if not even the request for that list gets a response, the node's
+  // process is down or hanging.
   if (!('answer' in status || 'answer' in nodes || 'answer' in problems)) return reportOf(noProcessFindings(nodes))
   const databaseFindings =
     'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
-  // Prefer the error from a fresh database probe over the database finding that the owner recorded earlier.
+  // If a fresh database probe has found an error, omit the database problem that the owner recorded earlier.
   const isNew = ({ check }: Finding): boolean => check !== 'database' || databaseFindings.every(({ level }) => level !== 'error')
   const findings = [
     ...databaseFindings,

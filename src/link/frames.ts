@@ -18,7 +18,10 @@ const headBytes = 8
 const frameBytesMax = 256 * 1024 * 1024
 /** The maximum size of one string, in bytes. It leaves space in the frame for the messages that precede the string. */
 export const textBytesMax = frameBytesMax - 1024 * 1024
-/** A writer starts a new frame once the current frame's text has this many UTF-16 code units. */
+/**
+ * A writer starts a new frame (a group of messages sent in one socket write) once the strings in the current frame have
+ * this many UTF-16 code units in total.
+ */
 const frameUnits = 64 * 1024
 
 /**

@@ -37,8 +37,8 @@ export function trackValidation<T>(
   validate: () => T,
 ): T {
   const before = currentValidation
-  // Do not record these calls as being validated if an enclosing validation has already recorded them, as it has for calls that
-  // arrived together.
+  // Skip recording that these calls are being validated if an enclosing validation has already recorded it. That is the case for
+  // calls that arrived together.
   if (before?.[0] === client && numbers.every((number) => before[1].includes(number))) return validate()
   currentValidation = [client, numbers]
   tracker?.validationStarted(client, numbers)

@@ -66,7 +66,7 @@ export type LockAnswer =
   | { readonly state: 'limit-differs'; readonly limit: number }
 
 export interface LockEnd {
-  /** True if the call had an effect, because the lease or the queue entry still existed. */
+  /** True if the call had an effect, because the lease or the entry in the lock's queue of waiters still existed. */
   readonly held: boolean
   /**
    * The lock key's last fencing token before the call. Null if the key has no waiters (only waiters need the value), or

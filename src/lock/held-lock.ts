@@ -38,7 +38,10 @@ export interface Grant {
   readonly endsAt: number
   /** Returns true if a request to acquire this lock may still be in flight. */
   readonly mayHavePendingRequest: () => boolean
-  /** True if a call that extends the lease by the lock request's `ttlMs` may still reach the engine. */
+  /**
+   * True if an earlier call to extend the lease may still reach the engine. That call asks for the same `ttlMs` as the
+   * original lock request.
+   */
   readonly mayHavePendingExtension: boolean
 }
 

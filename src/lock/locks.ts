@@ -76,8 +76,8 @@ interface PermitRequest {
 const exclusive: PermitRequest = { permits: readWriteLimit, limit: readWriteLimit }
 const shared: PermitRequest = { permits: 1, limit: readWriteLimit }
 /**
- * A token that is this many microseconds ahead of the local wall clock must come from a caller's `tokenFloor`. Such a
- * token does not raise the minimum token of other keys.
+ * A fencing token that is this many microseconds ahead of the local wall clock must stem from a minimum that a caller
+ * has set (`tokenFloor`). Such a token does not raise the minimum token of other lock keys.
  */
 const tokenAheadMax = 86_400_000_000
 
@@ -224,8 +224,8 @@ class EngineLocks implements Locks, HeldLockOwner {
       const locks = await this.#acquireKeys(missing, share, settings, deadline)
       if (locks === null) return null
       if (!this.#lifetime.isClosed && locks.every((lock) => lock.held)) return new MultiKeyLease(locks)
-      // This process was paused for so long that a lease expired before it could be returned. Release the keys, and retry until
-      // the deadline.
+      // This process was paused for so long that a lease expired before it could be returned to the caller. Release the lock
+      // keys, and retry until the deadline.
       await this.#releaseAll(locks)
       this.#lifetime.throwIfClosed()
       if (this.clock.now() >= deadline) {
@@ -297,7 +297,8 @@ class EngineLocks implements Locks, HeldLockOwner {
   }
 
   async #acquireKey(key: string, share: PermitRequest, settings: AcquireSettings, waitMs: number): Promise<HeldLock | null> {
-    // The lock client may have been closed since the previous key of this lease was acquired.
+    // A lease may cover several keys, which are acquired one at a time. The lock client may have been closed since the previous
+    // key was acquired.
     this.#lifetime.throwIfClosed()
     const { ttlMs } = settings
     const request: LockRequest = {

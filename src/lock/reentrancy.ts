@@ -24,8 +24,8 @@ interface Scope {
 const storage = new AsyncLocalStorage<readonly Scope[]>()
 
 /**
- * Returns the lease of `owner` under which the running code holds the key. Returns undefined if there is no such lease,
- * or if the code has outlived the lease.
+ * Returns the lease under which the running code holds the key, among the leases acquired through `owner` (a `Locks`
+ * object). Returns undefined if there is no such lease, or if the code has outlived the lease.
  */
 export function findHeldInScope(owner: object, key: string): ScopedLease | undefined {
   for (const { held } of storage.getStore() ?? []) {

@@ -62,7 +62,7 @@ interface Waiter {
   /** True if notifications may have been lost while the waiter's request was in flight. The response may then be out of date. */
   mustRequestAgain: boolean
   confirming: boolean
-  /** True if the call to extend a newly granted lease, which was sent to confirm the grant, got no response. */
+  /** A waiter may confirm that it was granted the lock by extending the new lease. True if that call got no response. */
   hasUnconfirmedExtension: boolean
   /** A time at which the lock had certainly not yet been granted to this waiter. */
   requestedAt: number
@@ -83,7 +83,7 @@ interface KeyQueue {
   readonly waiters: Set<Waiter>
   pollTimer: unknown
   pollAt: number
-  /** Records that every token higher than `token` was granted after the time `at`. */
+  /** Records that every fencing token of this lock that is higher than `token` was granted after the time `at`. */
   mark: { readonly token: number; readonly at: number }
 }
 
@@ -254,7 +254,8 @@ export class Waiters {
     switch (result.state) {
       case 'granted':
         this.#settle(waiter, result.token, sentAt + result.remainingMs)
-        // The waiter was queued, but was not notified of its grant. Other waiters may have missed their notifications too.
+        // A queued waiter had been granted the lock without receiving a notification. Other waiters for this lock may have missed
+        // their notifications too.
         if (waiter.queued) this.#requestAll(waiter.request.key)
         return
       case 'queued':
@@ -319,8 +320,8 @@ export class Waiters {
       if (!this.#engine.tellsGaps) return this.#requestAll(key)
       const [oldest] = queue.waiters
       if (oldest === undefined) return
-      // The response to this lock request schedules the next poll of the lock. If the waiter already has a request in flight,
-      // that request's response schedules the poll.
+      // Poll the lock by repeating the oldest waiter's request, whose response schedules the next poll. If that waiter already
+      // has a request in flight, the response to that request schedules the poll instead.
       detach(this.#request(oldest))
     }
     queue.pollAt = this.#clock.now() + ms

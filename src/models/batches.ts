@@ -27,7 +27,7 @@ export interface BatchTime {
 }
 
 export interface LaneWorkload {
-  /** The number of commands that arrive per second, summed over all lanes. */
+  /** The number of commands that arrive per second, summed over all of the model's batch loops (`lanes`). */
   readonly arrivalPerSecond: number
   readonly lanes: number
   readonly batchCommandsMax: number

@@ -29,7 +29,7 @@ export interface CacheRun {
   readonly seconds: number
   /** The mean time to load a value from the database, in milliseconds. */
   readonly loadMs: number
-  /** The share of the keys that are already cached when the load run begins. */
+  /** The share of the keys that are already cached when the load test begins. */
   readonly warmShare: number
   /** The number of entries that the cache can hold. */
   readonly capacity: number

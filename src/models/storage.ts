@@ -33,7 +33,10 @@ const emptyNodeBytes = 384 * 1024 ** 2
 export const defaultPerSecond = 1_000
 /** The owner logs a warning when the stored outcomes reach this share of `outcomesMax`. */
 export const outcomesWarnShare = 0.8
-/** The recommended `outcomesMax` is this multiple of the number of outcomes that the command rate produces. */
+/**
+ * The recommended limit on stored outcomes (`outcomesMax`) is this factor times the number of outcomes that home is
+ * expected to store at the given command rate.
+ */
 const outcomesMaxFactor = 1.5
 
 /**

@@ -95,7 +95,7 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
     on('headrace:retry', ({ commands, way, error }, leftOut) =>
       logThrown(error, (err) => logger.warn({ app, commands, way, err, ...leftOut }, retryMessages[way])),
     ),
-    // Sagas belong to the process, not to an app.
+    // This log line names no app, because sagas belong to the process and not to an app.
     on('headrace:saga-parked', ({ kind, name, id, branch, operation, code, message }, leftOut) =>
       logger.error(
         { kind, name, id, branch, operation, code, ...leftOut },

@@ -90,7 +90,8 @@ export function createMetrics(source: MetricsSource): Metrics {
 function listenToEvents(registry: Registry, source: MetricsSource): (() => void)[] {
   const commands = new Set(source.commands.keys())
   const queries = new Set(source.queries.keys())
-  // A name that the app does not define is caller input, so it must not create a new time series.
+  // A command or query name that the app does not define is arbitrary input from a caller, so it must not create a new time
+  // series in the metrics.
   const command = (name: string): string => (commands.has(name) ? name : 'unknown')
   const query = (name: string): string => (queries.has(name) ? name : 'unknown')
   const on = <Name extends AppEventName>(name: Name, listener: (event: DiagnosticEvents[Name]) => void): (() => void) =>

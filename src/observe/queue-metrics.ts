@@ -17,7 +17,7 @@ import { Counters, Histograms, seriesMax } from './series.ts'
  */
 const pollTimeoutMsDefault = 500
 
-/** The queue counts that are reported for one time series. */
+/** The measurements of a queue, such as its depth and its number of dead letters, that are reported under one set of metric labels. */
 type Depths = Pick<PartitionCounts, 'depth' | 'delayed' | 'dead' | 'oldestPublishedAt'>
 
 interface PartitionSeries extends Depths {
@@ -125,7 +125,7 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
 /** Registers the gauges for queue depths. A single poll provides the values of all of these gauges. */
 function addDepthGauges(registry: Registry, poll: () => Promise<DepthSnapshot>): QueueMetrics['withDepths'] {
   let polling: Promise<DepthSnapshot> | null = null
-  /** The poll of the queue depths that belongs to the most recent metrics scrape in progress. */
+  /** The poll of the queue depths that was started for the newest metrics scrape that is still in progress. */
   let prefetched: Promise<DepthSnapshot> | null = null
   const pollOnce = (): Promise<DepthSnapshot> => {
     polling ??= poll().finally(() => {

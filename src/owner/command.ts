@@ -33,11 +33,11 @@ export interface Command {
 /**
  * The stage of a command inside the owner:
  *
- *   gate     waiting in the bulk queue until there is capacity
- *   ready    in memory, queued in order of position
+ *   gate     a command of a bulk request, queued until there is capacity
+ *   ready    in memory, queued in the order in which commands are applied
  *   batch    being applied
  *   home     stored only in home, or about to be written there
- *   over     decided, refused, or represented by another command with the same id
+ *   over     has an outcome, was refused, or is represented by another command with the same id
  */
 export type Stage = 'gate' | 'ready' | 'batch' | 'home' | 'over'
 

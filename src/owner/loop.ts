@@ -229,9 +229,9 @@ export class Loop {
 
   /**
    * Records in home what the next owner needs to know if these parked commands crash the process. Home does not record
-   * which parked commands were in the last batch. So after a crash, the parked commands that the previous owner may
-   * have run are stored as suspects before their batch begins. They still run together, and the commit of the batch
-   * clears their suspect status.
+   * which parked commands were in the last batch. So after a crash, the previous owner may have run any parked command
+   * that it left behind. These commands are stored as suspects before their batch begins. Unlike other suspects, they
+   * still run together, and the commit of the batch clears their suspect status.
    */
   async #recordAttempt(commands: readonly Command[]): Promise<BatchOrigin> {
     const { home } = this.#dependencies
@@ -313,7 +313,8 @@ export class Loop {
     this.#sendReplies(replies)
     if (visible === null) return
     const revealed = visible.then(async () => {
-      // Invalidate again, because a query result that was loaded before the batch became visible may be stale.
+      // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in
+      // every database.
       await queries.invalidate(result.invalidated)
       for (const outcome of outcomesAwaitingVisibility(result)) backlog.callers.reveal(outcome)
     })

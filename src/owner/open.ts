@@ -58,8 +58,8 @@ const callsInARowMax = 4
 const idleSlackMs = 1_000
 
 /**
- * Returns the app's databases with a minimum idle timeout. A database server then does not terminate a transaction as
- * idle while the handlers are still within their timeouts.
+ * Returns the app's database handles, set up so that the server's timeout for idle transactions is not below a minimum.
+ * A database server then does not terminate a transaction as idle while the handlers are still within their timeouts.
  */
 function withIdleTimeouts({ databases, commands, options }: OpenOwnerOptions['definition']): DatabaseHandle[] {
   const timeoutMs = Math.max(options.handlerTimeoutMs, ...[...commands.values()].map((command) => command.options.timeoutMs ?? 0))
@@ -104,9 +104,9 @@ export async function openOwner({
 }
 
 /**
- * Marks the commands that the previous owner was applying when it died as suspects, so that each of them runs alone. If
+ * Marks as suspects the commands that the previous owner was applying when it died, so that each of them runs alone. If
  * the whole node died, those commands are unknown. They are among the first commands that wait in home, so the first
- * commands are marked. Parked commands are identified at the next crash (see `loop.ts`).
+ * commands are marked. If a parked command caused the crash, it is identified only at the next crash (see `loop.ts`).
  */
 async function markSuspects(home: Home, previousOwner: PreviousOwner | null, commandsMax: number, bytesMax: number): Promise<void> {
   if (home.lastAttempted !== null && previousOwner?.killed === true) await home.recordKill(home.lastAttempted.position)

@@ -10,7 +10,10 @@ import type { Redrives } from './backlog/redrives.ts'
 import type { HealthChecks } from './health/health-checks.ts'
 import type { Backlog } from './backlog/backlog.ts'
 
-/** The operations that the owner cannot implement itself, and that its node provides. */
+/**
+ * The operator requests, such as metrics and draining, that the owner cannot serve itself. The node that runs the owner
+ * implements them.
+ */
 export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
 
 /** Empty default implementations of the operator requests, such as metrics and draining, that the node does not provide. */

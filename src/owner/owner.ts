@@ -458,8 +458,8 @@ export class Owner implements Link {
         `The storage failed before the outcome of this command was known: ${error.message} Send the command again with the same id after the restart.`,
       ),
     )
-    // Stop reading commands from the queues and from home. Such commands would still be applied, but no caller would receive
-    // their outcomes.
+    // Stop reading commands from the queues and from home. Any commands that were read now would still be applied, but no caller
+    // would receive their outcomes.
     queues.stop()
     detach(this.#loop.stop(definition.options.stopTimeoutMs))
   }

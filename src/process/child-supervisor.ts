@@ -58,7 +58,7 @@ export interface ExitInfo {
   readonly heartbeats: readonly Heartbeat[]
 }
 
-/** The result of one run of the child process, from its start to its exit. */
+/** The result of one execution of the child process, from its start to its exit. */
 interface ProcessRun {
   readonly ran: boolean
   /** The error that prevented the child from starting or forced it to exit, or null if there was none. */
@@ -90,8 +90,8 @@ export interface ChildOptions<Config> {
   /** Starts the child process, which must call `runAsChild`. */
   readonly fork: () => ChildProcess
   /**
-   * The paths of the child's heartbeat files. Work tracked in a later file preempts the work tracked in earlier files,
-   * so their timeouts are suspended while it runs.
+   * The paths of the child's heartbeat files, each of which tracks one kind of work. Work in a file later in this list
+   * interrupts the work in earlier files, so the timeouts of the earlier files are suspended while it runs.
    */
   readonly heartbeatFiles: readonly string[]
   /**
@@ -284,7 +284,7 @@ export class ChildSupervisor<ChildConfig> {
  * file runs from source. The export condition makes Node.js resolve the app's imports of `headrace` to the same bundle.
  */
 export function forkBundled(name: 'owner-main' | 'reader-main'): ChildProcess {
-  // The `--conditions` flag is passed in place of the module path instead of in `execArgv`, because `fork` removes an inherited
-  // `--eval` only from its default `execArgv`.
+  // Pass the `--conditions` flag as the first argument of `fork`, where the module path normally goes. Setting `execArgv` instead
+  // would pass on an inherited `--eval` flag, which `fork` removes only from its default `execArgv`.
   return fork('--conditions=headrace-bundle', [join(packageRoot, 'dist/bundle/process', `${name}.js`)])
 }

@@ -252,7 +252,8 @@ export class HeadraceApp implements App {
     })
     if (signal === undefined) return outcome
     return abortable(outcome, signal).catch((error: unknown) => {
-      // Release the caller by persisting its command. Otherwise the aborted caller would count as waiting until the command is applied.
+      // The caller has aborted, so persist its command, which ends the caller's wait. Otherwise the owner would count the caller
+      // as waiting until the command is applied.
       if (signal.aborted && !keep) handle?.keep()
       throw error
     })

@@ -47,8 +47,8 @@ export class HeartbeatWriter {
   }
 
   /**
-   * Writes a heartbeat that records the start of new work, together with the messages and the positions of the stored
-   * commands that the work involves.
+   * Writes a heartbeat that records the start of new work, and which commands the work involves: messages from edges
+   * (`sent`), and the positions of commands that are stored in home (`positions`).
    */
   begin(ms: number, sent: readonly MessageRef[], positions: readonly number[]): void {
     const size = headBytes + (sent.length + positions.length) * 8

@@ -37,7 +37,7 @@ export class LastBatchFile implements LastBatchStore {
       this.#file ??= this.#open()
       writeSync(this.#file, `${server} ${batch} ${takenOn} ${at}`.padEnd(fileBytes), 0)
     } catch {
-      // Ignore the error. The write is attempted again after the next batch.
+      // Ignore the error. The file with the last batch number is written again after the next batch.
     }
   }
 

@@ -26,9 +26,9 @@ const blockedMsMax = 60_000
  */
 const heartbeatSharedMs = 20
 /**
- * After a crash, input validations are tracked across `await`. This is the extra time that one asynchronous step of
- * such a validation may take, in addition to the longest handler timeout, in milliseconds. It covers the owner's own
- * work that runs directly after the step.
+ * After a crash, the owner also watches for hangs in each asynchronous step of an input validation (the code after each
+ * `await`). A step may take as long as the longest handler timeout plus this margin, in milliseconds. The margin covers
+ * the owner's own work that runs directly after the step.
  */
 const stepSlackMs = 5_000
 /** The maximum number of messages that are remembered as having crashed an owner process. */
@@ -55,11 +55,11 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   readonly #validationHeartbeat: HeartbeatWriter
   readonly #validationMs: number
   readonly #blockedMs: number
-  /** The timeouts of the commands that are allowed more time than `#validationMs`, by command name. */
+  /** The timeouts of the commands that are allowed more time than the default validation timeout (`#validationMs`), by command name. */
   readonly #longerTimeouts = new Map<string, number>()
   /**
-   * The time of the last heartbeat that reported the validation of messages to the supervisor, and the timeout that
-   * this heartbeat declared.
+   * The time of the last heartbeat that told the supervisor process that messages are being validated, and the timeout
+   * that this heartbeat declared for the validation.
    */
   #heartbeatAt = 0
   #heartbeatTimeoutMs = 0
@@ -123,8 +123,8 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   tick(): void {
     this.#lastTickAt = performance.now()
     this.#firstTickAt ??= this.#lastTickAt
-    // Stop tracking which message each asynchronous validation belongs to. By this time, all messages that the previous owner was
-    // processing have been resent.
+    // Stop tracking which message each asynchronous validation belongs to. That tracking only serves to find a message that
+    // crashed the previous owner, and by now all messages that the previous owner was processing have been resent.
     if (this.#lastTickAt - this.#firstTickAt > this.#blockedMs) {
       this.#asyncTracker?.stop()
       this.#asyncTracker = null

@@ -86,8 +86,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     owner.flush?.()
   })
   const exitIfFailed = async (code: unknown, message?: string): Promise<void> => {
-    // Errors can be ignored, because a failed owner always returns its status. An owner in any other state may query home, which
-    // may be unavailable.
+    // An error from the status request can be ignored, because a failed owner always returns its status. An owner in any other
+    // state may query home, which may be unavailable.
     const status = await owner.status().catch(() => null)
     if (status?.state !== 'failed') return
     server.flush()

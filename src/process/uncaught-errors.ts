@@ -11,8 +11,8 @@ import { errorMessage } from '../std/errors/thrown.ts'
  * does nothing if the app handles uncaught errors itself.
  */
 export function showCrashes(): void {
-  // Add the listener only when an error occurs. The app's own listeners, such as Sentry's, would take a permanent listener to
-  // mean that other code terminates the process.
+  // Add the 'uncaughtException' listener only when an error occurs. If it were always registered, the app's own listeners, such
+  // as Sentry's, would assume that other code terminates the process.
   process.on('uncaughtExceptionMonitor', () => {
     if (process.listenerCount('uncaughtException') === 0) process.once('uncaughtException', crash)
   })

@@ -95,7 +95,7 @@ export interface NewMessage {
   readonly availableAt: number | null
 }
 
-/** The recorded numbers of earlier attempts to handle a message. */
+/** How many earlier attempts to handle a message have been recorded. */
 export interface Tries {
   /** The number of attempts that failed, or during which the process died. */
   readonly attempts: number
@@ -195,9 +195,9 @@ export interface QueueLease {
    */
   readonly lost: AbortSignal
   /**
-   * Only for the shared partition (for messages without a key), on engines that limit how long a consumer may hold a
-   * message. Messages up to this position have too little time left to start a handler, and must be returned to the
-   * engine. 0 if no message is overdue.
+   * The position of the last overdue message, or 0 if no message is overdue. Messages up to this position have too
+   * little time left to start a handler, and must be returned to the engine. Applies only to the shared partition (for
+   * messages without a key), on engines that limit how long a consumer may hold a message.
    */
   readonly overdue?: number
   /**
@@ -216,8 +216,8 @@ export interface QueueLease {
    */
   record(tried: readonly Tried[]): Promise<boolean>
   /**
-   * Returns a message of the shared partition to the engine, together with its attempt counts. Any free consumer can
-   * receive the message after `delayMs`.
+   * Returns a message of the shared partition (a message without a key) to the engine, together with its attempt
+   * counts. Any free consumer can receive the message after `delayMs`.
    */
   putBack(message: QueueMessage, tries: Tries, delayMs: number): Promise<void>
   /**
@@ -345,8 +345,8 @@ export interface QueueTopic {
    */
   consumers(group: string): Promise<number>
   /**
-   * Returns the number of consumers in the group together with the free partitions. An engine has this method only if
-   * it can serve simultaneous calls with a single query.
+   * Returns the number of consumers in the group, and the partitions that no consumer has leased. An engine has this
+   * method only if it can serve simultaneous calls with a single query.
    */
   sharing?(group: string): Promise<Sharing>
   /** Returns the queue depth and message age of every partition for the group, in the order of `allPartitions`. */

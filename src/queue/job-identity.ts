@@ -48,9 +48,9 @@ export const queuedIdentityOf = (message: Pick<QueueMessage, 'headers' | 'publis
 })
 
 /**
- * Converts a database row to a `Standing`: the stored status of a message id, and the queued message with that id. The
- * row contains the status and the columns of the newest such message. These columns are null if no such message is
- * queued.
+ * Converts a database row to a `Standing`, which consists of the stored status of a message id and the message that is
+ * queued with that id. The row contains the status, and the columns of the newest queued message with the id. These
+ * columns are null if no such message is queued.
  */
 export function queueStatusFromRow({ status, headers, published_at, redriven }: Readonly<Record<string, unknown>>): Standing {
   const text = typeof status === 'string' ? status : null

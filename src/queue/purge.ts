@@ -8,9 +8,9 @@ import type { PartitionCounts } from './contract.ts'
 export const purgeStepMessagesMax = 10_000
 
 /**
- * Purges only the messages that `counts` includes, so that the purge finishes even while publishers add more messages.
- * `step` deletes messages up to the position `last`, and returns their number. Delayed messages whose delivery time has
- * passed are treated as if they already had their positions.
+ * Purges only the messages that were already counted in `counts`, so that the purge finishes even while publishers add
+ * more messages. `step` deletes messages up to the position `last`, and returns their number. A delayed message whose
+ * delivery time has passed is treated as if it already had a position in its partition.
  */
 export async function purgeInSteps(
   counts: readonly PartitionCounts[],

@@ -77,9 +77,9 @@ export interface DeclareOptions {
   /** The maximum number of messages that one partition holds. Default: 1,000,000. */
   readonly messagesMax?: number | undefined
   /**
-   * If true, each published message is a separate job, and its id may be reused after that job has finished. The status
-   * and the inbox distinguish the jobs of an id, and every message is tracked. The setting is stored with the topic.
-   * Default: the stored setting, or false for a new topic.
+   * If true, each published message is a separate job, and its id may be reused after that job has finished. Message
+   * statuses and the inbox's duplicate check distinguish jobs that have the same id, and the status of every message is
+   * tracked. The setting is stored with the topic. Default: the stored setting, or false for a new topic.
    */
   readonly reusesIds?: boolean | undefined
 }
@@ -269,8 +269,9 @@ class MessageQueue implements Queue {
   #publish(name: string, value: unknown, options: PublishOptions = {}): Promise<Published> {
     const publishing = this.#publishWhenOpen(name, value, options)
     const signal = options?.signal
-    // If the topic is open, its producer handles the abort signal. A publish in a transaction must not return early on an abort,
-    // because its statement could then run after the transaction has ended.
+    // Handle the abort signal here only while the topic is not open yet, because an open topic's producer handles the signal
+    // itself. A publish in a transaction must not return early on an abort, because its statement could then run after the
+    // transaction has ended.
     if (!(signal instanceof AbortSignal) || this.#opened.has(name) || options.transaction !== undefined) return publishing
     return withAbort(publishing, signal, (): never => {
       throw signal.reason

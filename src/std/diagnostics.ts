@@ -207,8 +207,8 @@ export interface DiagnosticEvents {
     readonly code: string | null
   }
   /**
-   * One call to the queue engine persisted messages, or a published message was refused. `waitMs` is the time from the
-   * publish call of the oldest message until it was persisted.
+   * Reports that one call to the queue engine has persisted messages, or that a published message was refused. `waitMs`
+   * is how long the oldest of the messages waited, from its publish call until it was persisted.
    */
   'headrace:queue-publish': {
     readonly topic: string

@@ -106,8 +106,8 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       await createInbox({ engine, transact: theirs }).once(add('2'))(delivery({ topic, id: '2', epoch: 11 }))
       await assert.rejects(old.once(add('3'))(delivery({ topic, id: '3', epoch: 10 })), isFenced)
       assert.equal(await count(theirs, `${topic}:3`), 0)
-      // A consumer with an old epoch is also refused if it starts late, with a new inbox (its deduplication helper) that has not
-      // yet handled a message of the partition.
+      // A consumer with an old epoch is refused even if it starts late, so that its inbox (the object that deduplicates its
+      // messages) is new and has not yet handled a message of the partition.
       await assert.rejects(createInbox({ engine, transact: mine }).once(add('4'))(delivery({ topic, id: '4', epoch: 9 })), isFenced)
       assert.equal(await count(theirs, `${topic}:4`), 0)
     })
@@ -142,8 +142,9 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await gate.promise
         return inbox.fresh(database, [delivery({ topic, partition: 1, id: 'b', epoch: 1 })])
       })
-      // If the database runs one write transaction at a time, the following calls are queued in this order. If it runs them
-      // concurrently, the call with epoch 2 may run first, and this call is then refused for its older epoch.
+      // If the database runs one write transaction at a time, the following inbox calls run in the order in which they are
+      // started. If it runs them concurrently, the later call with epoch 2 may run first. The call with epoch 1 on the same
+      // partition is then refused for its older epoch.
       const last = once(delivery({ topic, id: 'c', epoch: 1 })).catch((error: unknown) => assert.ok(isFenced(error)))
       await new Promise(setImmediate)
       const others = [once(delivery({ topic, partition: 1, id: 'd', epoch: 1 })), once(delivery({ topic, id: 'e', epoch: 2 }))]

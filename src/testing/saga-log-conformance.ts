@@ -236,7 +236,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
         (await one.read([run.id])).map(({ owner, epoch }) => [owner, epoch]),
         [['', 1]],
       )
-      // The previous owner may still write until another owner claims the run, because the epoch has not changed.
+      // The process that was executing the run may still write until another process claims the run, because the epoch has not changed.
       await one.append({ id: run.id, epoch: 1, after: 0, records: ['1'] })
       const [claimed] = await other.claim({ owner: uniqueId('b'), from: [''], names: [run.name], limit: 1 })
       assert.equal(claimed?.epoch, 2)

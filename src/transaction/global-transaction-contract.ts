@@ -52,8 +52,8 @@ export interface GlobalTransaction extends AsyncDisposable {
   /** Changes `lockTimeoutMs` for subsequent statements (see `Branch.waitForRows`). Must not be called inside a savepoint. */
   waitForRows?(ms: number): Promise<void>
   /**
-   * Returns true if the transaction has called a database whose branch has not started, because the login is slow or
-   * has failed. The caller is not at fault in either case.
+   * Returns true if the transaction has called a database whose branch has not started, because the login to that
+   * database is slow or has failed. In both cases, the code that made the call is not at fault.
    */
   isBeginning?(): boolean
   savepoint(): Promise<void>

@@ -23,7 +23,10 @@ ${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive 64;
 `
 }
 
-/** Returns the path of the marker file that exists next to the include file while nginx is about to reload. */
+/**
+ * Returns the path of the flag file that exists while nginx is about to reload. The flag file is next to the
+ * configuration file `include`.
+ */
 export const reloadMarkerPath = (include: string): string => `${include}.loading`
 
 /**

@@ -19,8 +19,8 @@ import { configuration, reloadMarkerPath, upstream } from './configuration.ts'
 import { ReadinessProbe } from './readiness.ts'
 
 /**
- * How long responses ask clients to open new connections before a reload, and again after it while nginx closes the old
- * connections, in milliseconds.
+ * The length of two waits, in milliseconds. Before nginx reloads, responses ask clients to open new connections for
+ * this long. After the reload, they do so for this long again, while nginx closes the old connections.
  */
 const reloadGraceMs = 1_000
 

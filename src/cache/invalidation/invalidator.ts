@@ -21,7 +21,7 @@ import type { RendezvousHash } from '../l2/rendezvous-hash.ts'
 interface PendingChange {
   readonly namespace: string
   readonly change: Change
-  /** True if the invalidation already applies in this process, but must not be sent yet. */
+  /** True if the cache invalidation already applies in this process, but must not be sent to the shared stores or the other nodes yet. */
   isDeferred: boolean
   /** The stores that have not received the invalidation yet. */
   stores: readonly GuardedStore[]
@@ -101,8 +101,8 @@ export class Invalidator {
       stores: this.#storesOf(namespace, change),
       isPublished: false,
     }))
-    // From this point, the shared store's data is not used for a key or tag that has a pending invalidation without a version
-    // (see `hasPendingCut`).
+    // Mark the invalidations as pending. While an invalidation without a version is pending for a key or tag, the cache does not
+    // use the shared store's data for that key or tag (see `hasPendingCut`).
     const added = batch.filter((item) => this.#addPending(item))
     if (after !== null) {
       await after

@@ -44,8 +44,8 @@ interface Mark {
 }
 
 /**
- * The stamp (a string that changes with each invalidation without a version) and the version floor that a cache tag had
- * when a load started, and a reference to the tag's current state (`mark`).
+ * The invalidation state that a cache tag had when a load started: its version floor, and its stamp (a string that
+ * changes whenever the tag is invalidated without a version). `mark` refers to the tag's current state.
  */
 export interface TagSnapshot {
   readonly tag: string
@@ -121,10 +121,10 @@ export class Tags {
   }
 
   /**
-   * Checks the snapshots of the cache tags that a load declared only after it had started. `since` is the start time of
-   * the load. This process must already know the state of all these tags. A tag that changed during the load gets
-   * `invalidStamp`, which makes its snapshot invalid, because it is unknown whether the load read its data before or
-   * after the change.
+   * Checks whether cache tags changed during a load, for tags that the load declared only after it had started.
+   * `snapshots` contains the current state of these tags, which this process must already know. `since` is the start
+   * time of the load. The snapshot of a changed tag is made invalid (`invalidStamp`), because it is unknown whether the
+   * load read its data before or after the change.
    */
   chosen(snapshots: readonly TagSnapshot[], since: number): TagSnapshot[] {
     return snapshots.map((snapshot) => {
@@ -157,8 +157,9 @@ export class Tags {
   }
 
   /**
-   * Invalidates all cache entries that have the tag. Pass `deleteMark` to also forget the tag's local state, if the
-   * shared store assigns the tag's next stamp (the string that changes with each such invalidation).
+   * Invalidates all cache entries that have the tag, by changing the tag's stamp (a string that each entry stores a
+   * copy of). If the shared store assigns the new stamp, pass `deleteMark` so that this process also forgets its own
+   * state of the tag.
    */
   cut(tag: string, deleteMark: boolean): void {
     this.#countChange(tag)
@@ -230,7 +231,10 @@ export function areTagsValid(snapshots: readonly TagSnapshot[], version: number)
   return true
 }
 
-/** Returns the highest version floor that a cache entry's tags had when the entry recorded their state in `snapshots`. */
+/**
+ * Returns the highest version floor among a cache entry's tags. The floors come from `snapshots`, the states of the
+ * tags as recorded in the entry.
+ */
 export function highestTagFloor(snapshots: readonly TagSnapshot[]): number {
   let highest = 0
   for (const { floor } of snapshots) highest = Math.max(highest, floor)

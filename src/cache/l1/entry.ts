@@ -28,7 +28,10 @@ export class Entry extends QueueNode {
   readonly key: string
   readonly version: number
   readonly freshUntil: number
-  /** Before this time, the value is too far from expiry for an early refresh, so a hit needs no random number. */
+  /**
+   * Before this time, the cached value is too far from expiry to be refreshed early, so a cache hit skips the random
+   * draw that triggers an early refresh.
+   */
   readonly calmUntil: number
   readonly loadMs: number
   readonly seals: readonly TagSnapshot[] | null

@@ -29,7 +29,7 @@ export class GhostQueue {
     this.#evictionNumbers[slot] = this.#evictions
   }
 
-  /** Returns true if the key is among the last `span` evicted keys, and in that case removes its record. */
+  /** Returns true if the key is among the last `span` keys that the cache evicted, and in that case forgets that the key was evicted. */
   take(hash: number, span: number): boolean {
     const slot = hash & this.#mask
     const number = this.#evictionNumbers[slot] ?? 0

@@ -56,7 +56,7 @@ export interface Bounds {
   readonly entriesMax: number
 }
 
-/** The small queue's share of the capacity. A tenth gives the best results on the traces in the S3-FIFO paper. */
+/** The share of the cache's capacity that S3-FIFO's small queue gets. A tenth gives the best results on the traces in the S3-FIFO paper. */
 const smallShare = 0.1
 
 /**
@@ -168,8 +168,8 @@ export class S3Fifo<Node extends QueueNode> {
   }
 
   /**
-   * Returns how many evicted keys the ghost queue should retain: as many as the main queue has entries. While the main
-   * queue is still filling, the size of the small queue is the minimum.
+   * Returns how many evicted keys the ghost queue of the S3-FIFO eviction policy should retain: as many as the main
+   * queue has entries. While the main queue is still filling, the result is at least the size of the small queue.
    */
   #ghostSpan(): number {
     return Math.max(this.#main.entries * (this.#isHotSetShifting ? shiftGhostFactor : 1), this.#small.entries, 16)

@@ -1,5 +1,5 @@
 /**
- * The binary encoding of a value for the shared store:
+ * The binary encoding of a cached value for the shared store:
  *
  *     byte 0       format version, always 1
  *     byte 1       kind (0 value, 1 null, 2 undefined), plus 4 if compressed
@@ -7,6 +7,9 @@
  *     byte 10      length of the format name (serializer id and namespace era), then the name
  *     1 byte       number of tags, then for each tag: length (2 bytes), tag, length (1 byte), stamp
  *     the rest     the value, as the serializer wrote it
+ *
+ * The era is a token that `clear()` changes. A stamp is a string that changes when its tag is invalidated without a
+ * version.
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { HeadraceError } from '../../std/errors/errors.ts'

@@ -10,7 +10,7 @@ import { type Deferred, deferred } from '../../std/async/deferred.ts'
 interface Write<Stored, End> {
   /** True if the write raises the key's version floor. The floor must be raised even if a later write supersedes this write. */
   readonly raisesFloor: boolean
-  /** Sends the value to the store. Rejects if there is no value that could be stored. */
+  /** Sends the cache value to the shared store. Rejects if no storable value could be produced. */
   store(): Promise<Stored>
   /** Announces the cache write to all nodes. If `stored` is null, the announcement only invalidates the key's previous value. */
   finish(stored: Stored | null): Promise<End>
@@ -59,16 +59,17 @@ export class LastWriteWins<Stored, End> {
     superseded?.result.resolve(
       queued.result.promise.then(
         (result) => {
-          // A cache write that a later write has superseded must still invalidate the key in two cases. Either the superseded
-          // write raises the version floor and the later write does not. Or the superseded write has no version, and the store
-          // rejected the later write and kept the old value.
+          // A cache write that a later write has superseded must still invalidate the key in two cases:
+          //
+          // - The superseded write raises the version floor, and the later write does not.
+          // - The superseded write has no version, and the store rejected the later write and kept the old value.
           const mustFinish = superseded.raisesFloor ? !queued.raisesFloor : queued.raisesFloor && result === null
           return mustFinish ? superseded.finish(null) : null
         },
         (error: unknown) => {
           if (!queued.hasFailed) throw error
-          // The later write to this cache key failed, so nothing replaced the write that was skipped in its favour. The skipped
-          // value may be lost, but older values must still be invalidated.
+          // A write to this cache key was skipped in favour of a later write, but the later write failed. The skipped value may
+          // be lost, but older values must still be invalidated.
           return superseded.finish(null)
         },
       ),

@@ -65,8 +65,8 @@ export class NamespaceEras {
   }
 
   /**
-   * Returns true if this store has our serializer registered for the cache namespace, and the namespace's era (a token
-   * that `clear()` changes) is known. Never rejects.
+   * Returns true if the shared store has registered this process's serializer for the cache namespace, and the
+   * namespace's era (a token that `clear()` changes) is known. Never rejects.
    */
   ensureEra(store: GuardedStore): true | Promise<boolean> {
     const known = this.#eras.get(store)
@@ -99,9 +99,9 @@ export class NamespaceEras {
   }
 
   /**
-   * Returns true if the in-process tier (L1) has not been emptied since the namespace's era was fetched, and the fetch
-   * is less than `periods` TTLs old. The era is a token that each `clear()` changes, so a `clear()` can then have been
-   * missed only within that time.
+   * Returns true if this process's copy of the namespace's era is recent. The era is a token that changes each time the
+   * namespace is cleared. The copy is recent if it was fetched less than `periods` TTLs ago, and the in-process tier
+   * (L1) has not been emptied since. Any `clear()` that this process has missed is then at most that old.
    */
   #isRecent({ fetchedAt, flushes }: EraState, periods: number): boolean {
     const ttlMs = this.#core.isBusConnected() ? eraTtlMs : this.#core.limits.l1TtlMsWithoutBus

@@ -45,8 +45,8 @@ export type SharedLease =
   | { readonly state: 'wait'; readonly read: SharedValue; readonly filled: (forMs: number, signal?: AbortSignal) => Promise<void> }
 
 /**
- * The result of storing the value of a `set`. `result` is the store's response, or null if there was none. `loaded` is
- * the value as other processes will read it.
+ * The result of writing the value of a cache `set` to the shared store. `result` is the store's response, or null if
+ * there was none. `loaded` is the value as other processes will read it.
  */
 interface PutResult {
   readonly result: FillAnswer | null
@@ -159,9 +159,9 @@ export class SharedNamespace {
   }
 
   /**
-   * Releases a key's load lease (the right to fill the key) without caching a value. If no bus is connected to deliver
-   * invalidations, the result also shows whether the key was invalidated during the load, as an attempt to store the
-   * value would.
+   * Releases a key's load lease (the right to fill the key) without caching a value. If the invalidation bus is not
+   * connected, also asks the shared store whether the key was invalidated during the load. The result reports this in
+   * the same way as the result of storing a value.
    */
   #releaseUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
     if (this.#core.isBusConnected()) return this.release(key, token).then(() => 'too-large')
@@ -206,12 +206,13 @@ export class SharedNamespace {
   }
 
   /**
-   * Orders an invalidation after an earlier `set` of the same key that could otherwise reach the store later. Returns
-   * the invalidations to apply, and a promise that resolves when that `set` has finished. Returns null if there is no
-   * such `set`.
+   * Makes an invalidation wait for an earlier `set` of the same key, which could otherwise reach the shared store after
+   * the invalidation. Returns the invalidations to apply, and a promise that resolves when that `set` has finished.
+   * Returns null if there is no such `set`.
    *
-   * An invalidation without a version is always included. A value that is set without a version takes the store's
-   * current version floor as its version, even a newly raised floor, so raising the floor alone may not drop the value.
+   * The returned list always includes an invalidation without a version. A value that is set without a version takes
+   * the store's current version floor as its version, even a newly raised floor, so raising the floor alone may not
+   * drop the value.
    */
   orderAfterSets(change: Change): { readonly changes: readonly Change[]; readonly stored: Promise<void> } | null {
     const stored = change.kind === 'key' ? this.#sets.whenStored(change.name, change.version !== null) : null
@@ -259,7 +260,7 @@ export class SharedNamespace {
     return (await this.read(key))?.floor ?? 0
   }
 
-  /** Returns snapshots of the current state of the tags, for a load that is about to start. */
+  /** Returns snapshots of the current invalidation state of the cache tags, for a value that is about to be loaded. */
   async snapshotTags(tags: readonly string[]): Promise<readonly TagSnapshot[]> {
     if (tags.length === 0) return emptyList
     const known = this.#core.isBusConnected() ? this.#local.tags.known(tags) : null
@@ -308,9 +309,9 @@ export class SharedNamespace {
   }
 
   /**
-   * Returns true if the shared cache store may be queried for a key or tag. It may not be queried while it has yet to
-   * receive an invalidation that drops the key or tag, or before this cache's serializer is registered for the
-   * namespace.
+   * Returns true if the shared cache store may be queried for a key or tag. Returns false while an invalidation that
+   * drops the key or tag has not reached the store. Also returns false until this cache's serializer is registered for
+   * the namespace.
    */
   #isUsable(kind: 'key' | 'tag', name: string, store: GuardedStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
@@ -326,8 +327,8 @@ export class SharedNamespace {
   async #fetchTagMarks(tags: readonly string[]): Promise<readonly TagSnapshot[] | null> {
     const { tags: local } = this.#local
     for (let read = 0; read < markReadsMax; read++) {
-      // Read the tags' invalidation count before calling `#isUsable`. A concurrent invalidation is then either already waiting to
-      // be delivered, which `#isUsable` detects, or it changes the count afterwards.
+      // Read the invalidation count of the cache tags before `#isUsable` checks them for undelivered invalidations. A concurrent
+      // invalidation is then always noticed: either that check finds it, or it changes the count afterwards.
       const before = local.changesOf(tags)
       for (const tag of tags) {
         if (!(await this.#isUsable('tag', tag, this.#shards.storeFor(this.#storeKey(tag))))) return null

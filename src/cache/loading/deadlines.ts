@@ -59,8 +59,8 @@ class DeadlineQueue {
 }
 
 /**
- * The maximum number of distinct timeout durations whose waits are queued behind one shared timer per duration. A wait
- * with any other duration gets its own timer.
+ * Waits with the same timeout duration share one timer. This is the maximum number of durations that get such a timer.
+ * A wait with any further duration gets its own timer.
  */
 const queuesMax = 32
 

@@ -62,7 +62,8 @@ export class Filler {
 
   /** Returns the cache entry as a stale value if it may be served without checking the shared store. Otherwise returns null. */
   staleIfTrusted(entry: Entry, now: number): StaleValue | null {
-    // During the pause before a failed load is retried, the L1 entry can be trusted, because the shared store has just been checked.
+    // During the pause before a failed load is retried, the entry in the in-process cache (L1) can be trusted, because the shared
+    // store has just been checked.
     const known = this.#mustRevalidate ? now < entry.retryAt : this.#core.isTrusted()
     return known ? this.#local.staleOf(entry, now) : null
   }
@@ -203,8 +204,8 @@ export class Filler {
           'cache-load-timeout',
           `The load of cache key ${JSON.stringify(key)} by another process did not finish within loadTimeoutMs (${settings.loadTimeoutMs}).`,
         )
-      // The store reported a hit by expiry time and version floor, but one of the value's tags has been invalidated. Request the
-      // lease for loading the key despite the hit.
+      // The shared store reported a hit, because the value has not expired and is not below its version floor. But one of the
+      // value's cache tags has been invalidated, so request the lease for loading the key despite the hit.
       refresh = lease.state === 'hit'
     }
   }
@@ -224,7 +225,7 @@ export class Filler {
     snapshots: readonly TagSnapshot[] | null,
     settings: Settings,
   ): FillResult | null {
-    // One of the cached value's tags may have been invalidated since the snapshots of those tags were checked.
+    // One of the cached value's tags may have been invalidated since the tags were last checked, so check them again.
     const validSnapshots = snapshots !== null && areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
     flight.seals = validSnapshots ?? noSnapshots
     if (content === null || validSnapshots === null) {
@@ -271,9 +272,9 @@ export class Filler {
       const replaces = lease.read.content === null || snapshots === null
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
       if (this.#core.isBusConnected()) {
-        // There is no need to wait until the shared store confirms the write. The store may have an invalidation that the bus has
-        // not delivered to this process yet, but every `get` call that waits for this load began before that invalidation
-        // completed.
+        // There is no need to wait until the shared store confirms the write of the loaded value. The store may know of an
+        // invalidation that has not reached this process yet. But the value is still valid for the `get` calls that wait for this
+        // load, because they all began before that invalidation completed.
         const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         this.#storeInL1(flight, loaded, settings)
@@ -334,7 +335,7 @@ export class Filler {
       const loadMs = now() - startedAt
       this.#publishLoadEvent(loadMs, true)
       // If the cache has neither an invalidation bus nor an in-process tier (L1), no more callers may join this load. A later
-      // caller may know of a tag invalidation that this load's snapshots of the tags do not reflect.
+      // caller may already know that one of the value's tags was invalidated after this load read the state of those tags.
       flight.answering = this.#missesInvalidations
       if (this.#missesInvalidations) flight.overtaken = hasChangedTag(await this.#snapshotTagsSince(settings.tags, startedAt))
       if (!(result instanceof Cached)) return { value: result, version: floor, freshMs: ttlOf(result, settings), loadMs, seals: snapshots }
@@ -371,8 +372,8 @@ export class Filler {
   }
 
   /**
-   * Returns snapshots of the cache tags of a finished load. A tag that changed after the load started gets
-   * `invalidStamp`, which makes its snapshot invalid.
+   * Returns snapshots of the invalidation state of a value's cache tags, after the value has been loaded. If a tag
+   * changed after the load started, its snapshot is marked as invalid with `invalidStamp`.
    */
   async #snapshotTagsSince(tags: readonly string[], startedAt: number): Promise<readonly TagSnapshot[]> {
     return tags.length === 0 ? noSnapshots : this.#local.tags.chosen(await this.#snapshotTags(tags), startedAt)

@@ -29,7 +29,8 @@ export class InFlightLoads {
     if (open !== undefined) return open
     if (flights.waiting === null) return null
     if (!trusted) flights.waiting.flight.stale = null
-    // The queued load has not started, so its minimum version can still be raised to the version that this caller needs.
+    // The queued cache load has not started, so the minimum version that its value must have can still be raised to the version
+    // that this caller needs.
     flights.waiting.flight.minVersion = Math.max(flights.waiting.flight.minVersion, minVersion)
     return flights.waiting.flight
   }
@@ -82,8 +83,8 @@ export class InFlightLoads {
     if (index >= 0) flights.loading.splice(index, 1)
     const next = flights.waiting
     if (next !== null) {
-      // Count only real loads toward the limit of concurrent loads per key, because a finished `set` does not make room for the
-      // queued load.
+      // The list of in-flight loads also contains pending `set` calls. Count only real loads toward the limit of concurrent loads
+      // per key, so that the end of a `set` does not make room for the queued load.
       if (flights.loading.filter((each) => !this.#pendingSets.has(each)).length >= flightsPerKeyMax) return
       flights.waiting = null
       flights.loading.push(next.flight)
@@ -96,8 +97,8 @@ export class InFlightLoads {
   raise(key: string, version: number): void {
     const flights = this.#keys.get(key)
     if (flights === undefined) return
-    // Discard the stale value that the queued load offers to its callers, if that value is below the new version floor. Callers
-    // can still join that load, and would be offered the value as if it were not below the floor.
+    // The key's queued load may have a stale value that its callers can use instead of waiting. Discard that value if it is below
+    // the new version floor. Otherwise, callers that join the load later would treat the value as not below the floor.
     const next = flights.waiting?.flight
     if (next?.stale?.belowSince === 0 && next.stale.version < version) next.stale = null
     for (const flight of flights.loading) {

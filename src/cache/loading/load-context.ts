@@ -70,7 +70,10 @@ export interface Loader {
    * toward the limit `loadsMax`, and the individual keys do not count.
    */
   readonly batched?: boolean
-  /** Called as soon as it is certain that this key will not be loaded now, so that the other keys of its batch need not wait for it. */
+  /**
+   * Called as soon as it is certain that this cache key will not be loaded now, so that the other keys in the same call
+   * of the load function need not wait for it.
+   */
   readonly onSkip?: () => void
 }
 

@@ -33,13 +33,14 @@ export interface StaleValue {
 }
 
 /**
- * Returns true if a caller accepts this stale value now. An expired value must be within `withinMs`, which comes from
- * `staleMs` or `staleIfErrorMs`. A value below its version floor must be within `staleAfterRaiseMs`.
+ * Returns true if a caller accepts this stale cached value now. An expired value must have expired less than `withinMs`
+ * ago, a limit that comes from `staleMs` or `staleIfErrorMs`. A value below its version floor must have been below it
+ * for less than `staleAfterRaiseMs`.
  */
 export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: number, now: number): boolean {
   if (stale.version < settings.minVersion) return false
-  // One of the stale value's tags may have been invalidated since the value was read from the cache. `belowSince` is set if the
-  // value was already below a tag's version floor when it was read.
+  // One of the stale value's tags may have been invalidated since the value was read from the cache. If the value was already
+  // below a tag's version floor when it was read, `belowSince` is set, and the floors are not checked again.
   if (stale.seals !== null && !areTagsValid(stale.seals, stale.belowSince > 0 ? Number.MAX_SAFE_INTEGER : stale.version)) return false
   if (stale.belowSince > 0 && now - stale.belowSince >= settings.staleAfterRaiseMs) return false
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
@@ -96,12 +97,12 @@ export class Flight {
   /** The number of times that the load function has been called. */
   loads = 0
   overtaken = false
-  /** The cache tags of the value being stored, if this object represents a cache `set` instead of a load. */
+  /** The cache tags of the value being stored. Used only if this object tracks a call of the cache's `set` method, and not a load. */
   tags: readonly string[] = noTags
   /**
-   * True from the moment when this load queries the shared cache store until the store's response turns out to be
-   * unusable. Used when no bus reports invalidations: a caller that arrives during this time needs a newer response,
-   * and must not share this load.
+   * True from the moment when this load of a cache key queries the shared store until the store's response turns out to
+   * be unusable. Used only when no bus reports invalidations. A caller that arrives while this is true needs a newer
+   * response from the store, and must not share this load.
    */
   answering = false
   #controller: AbortController | null = null
@@ -144,8 +145,8 @@ export class Flight {
   }
 
   /**
-   * Lowers the minimum version that this cache load must return to `version`, and returns true, if at least one waiting
-   * caller accepts that version. A caller must not fail because another caller needs a higher version.
+   * If at least one caller that waits for this cache load accepts `version`, lowers the load's minimum version to
+   * `version` and returns true. A caller must not fail because another caller needs a higher version.
    */
   settlesFor(version: number): boolean {
     if (![...this.#waiters].some(({ settings }) => settings.minVersion <= version)) return false

@@ -173,8 +173,8 @@ class MemcachedCacheStore implements CacheStore {
             raise(record, version, now)
             return { record, keepMs: this.#ttlMsOf(record, now), result: undefined }
           }
-          // Write an empty cache record even if the key has none. There is no load lease to revoke then, but a concurrent `set`
-          // may also have found no record, and its compare-and-swap must fail.
+          // Write an empty cache record even if the key has no record yet. In that case there is no running load whose lease must
+          // be revoked. But a concurrent `set` may also have found no record, and its compare-and-swap must fail.
           return { record: { ...emptyRecord(), floor: record.floor }, keepMs: found ? this.#floorKeepMs : emptyKeepMs, result: undefined }
         })
       }),
@@ -279,7 +279,7 @@ class MemcachedCacheStore implements CacheStore {
         const record = decodeRecord(await this.#connection.get(`k:${key}`))
         if (record === null || record.token !== holder) return
       } catch {
-        // Stop waiting. The caller's next request to the store will detect the failure.
+        // Stop waiting for the other client to load the value. The caller's next request to the cache store will detect the failure.
         return
       }
     }

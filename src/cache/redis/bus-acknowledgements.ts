@@ -15,11 +15,15 @@ const sweepMs = 10
 interface PendingAck {
   readonly epoch: string
   readonly number: number
-  /** The nodes that have not acknowledged yet, each with the time at which its trust lease expires. */
+  /**
+   * The nodes that have not acknowledged the invalidation yet, each with the expiry time of the lease that lets it
+   * trust its in-process cache.
+   */
   readonly nodes: Map<string, number>
   /**
-   * Until the time `until`, the publisher of the invalidation also needs acknowledgements from `needed` nodes, whether
-   * or not those nodes are on the Redis server's list of nodes that must acknowledge.
+   * An extra condition for the publisher of an invalidation, which applies until the time `until`: at least `needed`
+   * nodes must acknowledge the invalidation. Any node counts, even if the Redis server does not list it among the nodes
+   * that must acknowledge.
    */
   readonly unlisted: { readonly needed: number; readonly until: number; readonly acknowledged: Set<string> }
   readonly done: Deferred<void>

@@ -92,18 +92,24 @@ class RedisCacheBus implements CacheBus {
    * this node subscribes until the server has reported the epoch.
    */
   #epoch: string | null = null
-  /** The epoch of the invalidation bus in which this node saw its last message number (`#lastSeenNumber`). */
+  /**
+   * The epoch to which the last invalidation message number that this node saw (`#lastSeenNumber`) belongs. An epoch of
+   * the invalidation bus names one sequence of message numbers.
+   */
   #lastEpoch = ''
   /**
-   * The first epoch of the invalidation bus that this node saw. Any other epoch has replaced an earlier one, and nodes
-   * may still rely on their in-process caches under leases from that earlier epoch.
+   * The first epoch of the cache's invalidation bus that this node saw. If the current epoch differs, the bus has
+   * changed its epoch, and nodes may still rely on their in-process caches under leases from an earlier epoch.
    */
   #firstEpoch: string | null = null
   #lastSeenNumber = 0
   #trust: Trust | null = null
   #isConnected = false
   #hasMissedMessages = true
-  /** A renewal of the lease during which this node may trust its L1. It takes effect when all bus messages up to `number` have arrived. */
+  /**
+   * A pending renewal of the lease during which this node may trust its in-process cache. It takes effect when all
+   * messages of the invalidation bus up to sequence number `number` have arrived.
+   */
   #pendingTrust: { readonly number: number; readonly trust: Trust; readonly requestedAt: number } | null = null
   /**
    * The acknowledgements of cache invalidations to send, collected during one turn of the event loop. Maps each
@@ -177,8 +183,8 @@ class RedisCacheBus implements CacheBus {
     const now = performance.now()
     const nodes = new Map<string, number>()
     for (let index = 0; index + 1 < trusted.length; index += 2) nodes.set(String(trusted[index]), now + Number(trusted[index + 1]))
-    // The server's count of receivers omits subscribers on other servers of a Redis cluster. It also omits nodes that still rely
-    // on their in-process cache under a lease from the previous server.
+    // The number of receivers that Redis reports for a published message omits subscribers on other servers of a Redis cluster.
+    // It also omits nodes that still rely on their in-process cache under a lease from the previous Redis server.
     const uncounted = this.#connection.cluster || (this.#listener?.strict === true && epoch !== (this.#firstEpoch ?? epoch))
     const needed = uncounted ? Number.POSITIVE_INFINITY : Number(receiverCount) - (this.#session === null ? 0 : 1)
     await this.#acknowledgements.until(epoch, Number(number), nodes, { needed, until: now + Number(previousEpochTrustMs) })
@@ -331,8 +337,8 @@ class RedisCacheBus implements CacheBus {
    * fails, publishers wait until the lease that lets this node trust its in-process cache expires.
    */
   async #deregister(): Promise<void> {
-    // Use a plain command instead of a script. A script that the server has not cached is resent, and could then run after the
-    // next renewal.
+    // Use a plain Redis command instead of a script. A script that the server has not cached is resent, and could then remove
+    // this node from the node list after the node has renewed its entry.
     await this.#connection
       .call('leaving the cache bus', (client) => unpipelined(client, 'hdel').text(this.#key, `n${this.#client}`))
       .catch(() => {})

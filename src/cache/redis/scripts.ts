@@ -65,9 +65,9 @@ end
 `
 
 /**
- * Requests the lease to load a key. ARGV: floor, minVersion, leaseMs, refresh, token, client, keepMs, floorKeepMs.
- * Returns the state (0 hit, 1 leased, 2 wait), the server's time, the remaining milliseconds of the lease, and the
- * record.
+ * Requests the lease that lets one client load the value of a cache key. ARGV: floor, minVersion, leaseMs, refresh,
+ * token, client, keepMs, floorKeepMs. Returns the state (0 hit, 1 leased, 2 wait), the server's time, the remaining
+ * milliseconds of the lease, and the key's stored record.
  */
 const lease = `
 local asked, least, leaseMs, keep = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[7])
@@ -120,7 +120,10 @@ wake()
 return { 1, now }
 `
 
-/** Releases a lease without storing a value, and notifies the waiters. ARGV: token, keepMs. */
+/**
+ * Releases the lease for loading a cache key without storing a value, and notifies the clients that wait for that
+ * value. ARGV: token, keepMs.
+ */
 const release = `
 read(false)
 if ARGV[1] ~= token then return 0 end

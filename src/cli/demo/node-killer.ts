@@ -14,7 +14,7 @@ export interface Killable {
 }
 
 export interface Kill {
-  /** The number of commands that had completed when the kill was triggered. */
+  /** The number of commands that had completed when the demo triggered the kill of the process. */
   readonly at: number
   /** The time of the kill, from `performance.now()`. */
   readonly killedAt: number

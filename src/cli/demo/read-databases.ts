@@ -10,7 +10,7 @@ import { loadDriver } from '../../connections/mysql/driver.ts'
 import { mysqlTarget } from '../../connections/mysql/url.ts'
 
 export interface OrderRow {
-  /** A number that increases in the sequence in which the rows were written. */
+  /** A sequence number that reflects the order in which the rows were written. */
   readonly number: number
   readonly id: string
   readonly sku: string

@@ -52,7 +52,7 @@ export interface Verdict {
   readonly unexpected: number
   /** The number of orders that were applied out of sequence within their key. */
   readonly disordered: number
-  /** The number of rejections that are not justified by the stock or the balance at the time of the order. */
+  /** The number of orders that were rejected although the stock or the buyer's balance at that time did not justify the rejection. */
   readonly wronglyRejected: number
 }
 

@@ -84,7 +84,8 @@ export class RollingRestart {
       for (const node of nodes.all) {
         if (signal.aborted) return
         await nodes.drain(node)
-        // The wait must be abortable, because a balancer that has exited never notices the node's new state.
+        // The wait for the load balancer to exclude the node must be abortable, because a balancer that has exited never notices
+        // the node's new state.
         await withAbort(setExcluded(node, true), signal)
         await pause(inFlightGraceMs)
         await node.stop()

@@ -146,8 +146,8 @@ async function list(terminal: Terminal, options: Options): Promise<number> {
   else {
     const page = await readMatchingPage(options)
     listEach(terminal, options, page)
-    // Group only the dead letters in the printed table. Otherwise a script that polls this command would make the owner read
-    // every dead letter each time.
+    // Group by error only the dead letters that were just printed, not all of them. Otherwise a script that polls this subcommand
+    // would make the owner read every dead letter each time.
     if (!wantsEach && page.deadLetters.length > 0)
       for (const line of ['', ...formatGroups(terminal, await groupByError(page.deadLetters, options), options, page.more)])
         terminal.note(line)

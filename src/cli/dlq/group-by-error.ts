@@ -14,7 +14,7 @@ export interface ErrorGroup {
   blocking: number
   /** The number of dead letters in the group, by command name. */
   readonly commands: Map<string, number>
-  /** The position of the first dead letter in the group. */
+  /** The position of the first dead letter in this group of dead letters with the same error. */
   readonly first: number
   firstDiedAt: number
   lastDiedAt: number

@@ -110,7 +110,10 @@ export async function redriveAll(
   return isTruncated ? exitCodes.failed : exitCodes.ok
 }
 
-/** Sets the `frees` flag on every dead letter whose key will be unblocked by this `redrive --all`. */
+/**
+ * Sets the `frees` flag on each dead letter whose key this `redrive --all` will unblock, by redriving the dead letter
+ * that blocks the key.
+ */
 function markUnblockedKeys(deadLetters: readonly RedriveItem[]): RedriveItem[] {
   const unblockedKeys = new Set(deadLetters.filter(({ blocks }) => blocks).map(({ key }) => key))
   return deadLetters.map((deadLetter) => (unblockedKeys.has(deadLetter.key) ? { ...deadLetter, frees: true } : deadLetter))

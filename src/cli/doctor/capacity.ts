@@ -13,8 +13,8 @@ export async function checkCapacity(
 ): Promise<Finding> {
   const evaluate = (diskBytes: number): Finding => checkSustainableRate({ home: 'sqlite', memoryBytes: memoryBytes(), diskBytes }, defaults)
   const withFreeSpace = evaluate(freeBytes)
-  // Add the reusable space in existing home files only if the free space is not enough. That requires counting their outcomes,
-  // which takes as long as opening them at startup.
+  // Add the reusable space inside existing home files only if the free disk space is not enough. Measuring the reusable space
+  // requires counting the outcomes in those files, which takes as long as opening the files at startup.
   return withFreeSpace.level === 'ok' ? withFreeSpace : evaluate(freeBytes + (await reusableBytes(dataDir)))
 }
 

@@ -25,14 +25,14 @@ export interface BacklogStatistics {
     readonly totalMs: number
     /**
      * The average number of commands that were accepted and had no outcome yet. Computed as the sum of all command
-     * durations divided by the duration of the run.
+     * durations divided by the duration of the load test.
      */
     readonly inFlight: number
     /** The mean number of commands waiting on disk, over the samples taken during the run. Null if no sample was taken. */
     readonly queuedOnDisk: number | null
     /**
-     * The growth of the backlog in commands per second, between the first and the last sample taken during the run.
-     * Null if there are fewer than two samples.
+     * The growth of the backlog in commands per second, between the first and the last sample taken during the load
+     * test. Null if there are fewer than two samples.
      */
     readonly growthPerSecond: number | null
   }
@@ -64,7 +64,7 @@ const refusedFractionMax = 0.01
 const unservedFractionMax = 0.05
 const unsentFractionMax = 0.1
 
-/** Computes the measured and predicted queue statistics of a run. Returns null if the node applied no batch during the run. */
+/** Computes the measured and predicted queue statistics of a load test. Returns null if the node applied no batch during the test. */
 export function backlogStatistics(observation: Observation, run: BacklogRun): BacklogStatistics | null {
   const { first, last, between } = observation
   const seconds = (last.at - first.at) / 1_000
@@ -94,8 +94,8 @@ export function backlogStatistics(observation: Observation, run: BacklogRun): Ba
     fittedPrediction === null || capacityPerSecond === null || fittedPrediction.stable ? null : fittedPrediction.growthPerSecond
   const why = explainNoSteadyState(observation, run, measured, growth)
   if (why !== null) return { ...common, predicted: null, why }
-  // If there is no stable prediction from fitted batch times (a fixed cost plus a cost per command), assume that every batch
-  // takes the measured mean time.
+  // The preferred prediction models the batch time as a fixed cost plus a cost per command. If that model yields no steady state,
+  // assume that every batch takes the measured mean time.
   const { batchCommands, batchMs, oldestWaitMs, totalMs, inSystem, stable } =
     fittedPrediction?.stable === true ? fittedPrediction : predictLanes({ ...load, time: { fixedMs: measured.batchMs, commandMs: 0 } })
   if (!stable)

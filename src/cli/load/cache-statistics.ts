@@ -50,12 +50,12 @@ export interface CacheStatistics {
 }
 
 /**
- * If the node's count of reads differs from this run's count by more than this fraction, another client is assumed to
- * have sent queries too.
+ * If the node's count of reads differs from this load test's count by more than this fraction, another client is
+ * assumed to have sent queries too.
  */
 const foreignReadsFractionMax = 0.02
 
-/** Computes the measured and predicted cache statistics of a run. `observation` is null if no metrics of the node are available. */
+/** Computes the measured and predicted cache statistics of a load test. `observation` is null if no metrics of the node are available. */
 export function cacheStatistics(observation: Observation | null, run: CacheRun): CacheStatistics {
   const { keyCounts, ttlMs, reads } = run
   const common = { keys: keyCounts === null ? null : keyCounts.filter((key) => key.reads > 0).length, ttlMs }

@@ -71,8 +71,8 @@ export class IdempotencyCheck {
   }
 
   /**
-   * Called when command `index` is sent. Marks as ready to send the deliberate duplicates of earlier commands that were
-   * delayed until this command.
+   * Called when the load test sends command `index`. Some earlier commands are sent again after a delay, to check
+   * idempotency. This method marks the duplicates that are now due as ready to send.
    */
   releaseDue(index: number): void {
     const bucket = this.#delayed.get(index)

@@ -1,4 +1,4 @@
-/** The sources of inputs for a load run: a JavaScript expression, a generator module, or lines of NDJSON. */
+/** The sources of inputs for a load test: a JavaScript expression, a generator module, or lines of NDJSON. */
 import { createReadStream, existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { FormatDetector } from '../../edge/bulk/format-detection.ts'

@@ -2,12 +2,12 @@
  * Sends commands, queries, or a fixed mix of both over HTTP, and reports every response. The comments in this file that
  * mention commands also apply to queries, except that queries are never repeated to check idempotency.
  *
- * Without `rate`, the run is a closed loop: each connection sends its next command when it has received the previous
- * response.
+ * Without `rate`, the load test is a closed loop: each connection sends its next command when it has received the
+ * previous response.
  *
- * With `rate`, the run is an open loop: command i is scheduled at i / rate seconds, whether or not earlier commands
- * have completed. Its latency is measured from that scheduled time, so the commands that a stalled server delays still
- * show up in the results. This avoids "coordinated omission".
+ * With `rate`, the load test is an open loop: command i is scheduled at i / rate seconds, whether or not earlier
+ * commands have completed. Its latency is measured from that scheduled time, so the commands that a stalled server
+ * delays still show up in the results. This avoids "coordinated omission".
  *
  * A command that gets no response, a 429 or a 503 is resent with the same id until `retryForMs` has elapsed. Resending
  * is safe, because the server applies each id only once.
@@ -33,7 +33,10 @@ export interface LoadOptions {
   readonly durationMs?: number | undefined
   /** The maximum number of concurrent requests. */
   readonly connections: number
-  /** The target rate in commands per second. Omit it for a closed-loop run. */
+  /**
+   * The target rate in commands per second. Omit it for a closed-loop load test, in which each connection waits for a
+   * response before it sends its next command.
+   */
   readonly rate?: number | undefined
   /** The fraction of commands that are sent a second time to check idempotency, from 0 to 1. */
   readonly repeat: number
@@ -57,9 +60,9 @@ export interface LoadResult {
   readonly differences: readonly ResponseDifference[]
 }
 
-/** The resolution of the timer that schedules commands in an open-loop run, in milliseconds. */
+/** The resolution of the timer that schedules commands in an open-loop (fixed-rate) load test, in milliseconds. */
 const tickMs = 1
-/** The minimum time to wait for a command's input, in milliseconds, even if the run's duration ends sooner. */
+/** The minimum time to wait for a command's input, in milliseconds, even if the load test is due to end sooner. */
 const inputWaitMsMin = 250
 /** The maximum delay that `setTimeout` supports, in milliseconds. */
 const timerMsMax = 2 ** 31 - 1
@@ -82,7 +85,7 @@ class LoadGenerator {
   #exhausted = false
   /** True while the load generator waits for the next input, which `options.next` returned as a promise. */
   #isAwaitingInput = false
-  /** A request of the load run whose input arrived asynchronously from `options.next`, and that has not been sent yet. */
+  /** A load test request that has not been sent yet, and whose input the load generator had to await from `options.next`. */
   #awaitedJob: Job | undefined
   #timer: NodeJS.Timeout | null = null
   #resolve: ((result: LoadResult) => void) | null = null

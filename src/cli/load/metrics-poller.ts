@@ -1,5 +1,5 @@
 /**
- * Samples a node's /metrics route for a load run: once before the run, periodically during the run, and once
+ * Samples a node's /metrics route for a load test: once before the test, periodically during the test, and once
  * afterwards. A node that does not serve /metrics is not sampled.
  */
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -123,7 +123,7 @@ export function parseNodeSample(text: string, at: number): NodeSample | null {
   return {
     at,
     process: sumOf(samples, 'headrace_start_time_seconds'),
-    // The model needs only one sequence of batches (a lane), because a single owner applies the batches one at a time.
+    // The queueing model of batches needs only one batch loop (`lanes`), because a single owner applies the batches one at a time.
     lanes: 1,
     batchCommandsMax,
     admitted: sumOf(samples, 'headrace_admissions_total', ({ answer }) => answer === 'taken'),

@@ -61,7 +61,7 @@ export interface NodeDistribution {
   readonly costs: NodeCosts
 }
 
-/** The processing costs measured in a load run, in milliseconds of a single process's time. */
+/** The processing costs measured in a load test, in milliseconds of a single process's time. */
 export interface NodeCosts {
   /** The average number of edge processes per node. */
   readonly edges: number
@@ -75,7 +75,7 @@ export interface NodeCosts {
   readonly commandMs: number | null
 }
 
-/** The connections and keys of a load run, which a load balancer may have distributed over the nodes. */
+/** The connections and command keys of a load test, whose requests a load balancer may have distributed over the nodes. */
 export interface BalancedRun {
   readonly connections: number
   /** The number of requests for each key. Null if the keys were not counted. */
@@ -110,8 +110,8 @@ export class NodeDistributionMonitor {
   }
 
   /**
-   * Reads the final counters and computes the distribution of requests. Returns null if no node reports its counters,
-   * or if a node restarted during the run.
+   * Reads each node's final request counters, and computes how the requests were distributed over the nodes. Returns
+   * null if no node reports its counters, or if a node restarted during the load test.
    */
   async finish(run: BalancedRun): Promise<NodeDistribution | null> {
     const ms = performance.now() - this.#startedAt

@@ -1,4 +1,4 @@
-/** Checks the target node once before a load run, so that ten thousand requests do not all fail for the same reason. */
+/** Checks the target node once before a load test, so that ten thousand requests do not all fail for the same reason. */
 import { reasonOf } from '../../client/network-error.ts'
 import { documentOf } from '../../client/problem-document.ts'
 import { nearestWord } from '../../std/text/nearest-word.ts'

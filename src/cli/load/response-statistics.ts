@@ -1,4 +1,4 @@
-/** Counts the responses of a load run and records their latency. */
+/** Counts the responses of a load test and records their latency. */
 import { build, type Histogram } from 'hdr-histogram-js'
 import type { JobResponse, CompletedJob, ResponseKind } from './response.ts'
 import type { LoadResult } from './load-generator.ts'

@@ -15,7 +15,7 @@ export interface SendOptions {
   readonly signal?: AbortSignal | undefined
   /** Called with the final response of each job. */
   readonly onResponse: (response: JobResponse, job: Job) => void
-  /** Called for each response that causes a job to be retried. */
+  /** Called for each response that causes a job (a command or a query) to be retried. */
   readonly onRetry: (response: JobResponse, job: Job) => void
 }
 

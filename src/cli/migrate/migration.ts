@@ -61,7 +61,10 @@ export async function migrate(terminal: Terminal, flags: MigrateFlags, file: str
   return unreachable ? exitCodes.unavailable : errors > 0 ? exitCodes.failed : exitCodes.ok
 }
 
-/** Migrates and checks one database. `asHome` is true if the app's databases are all the same database, which is also the app's home. */
+/**
+ * Migrates and checks one database. `asHome` is true if all of the app's database handles refer to this one database,
+ * which is therefore the app's home.
+ */
 async function migrateOne(
   handle: ParticipantHandle,
   connectOptions: ConnectOptions,

@@ -1,6 +1,6 @@
 /**
- * Applies the models to measured rates, to estimate the number of nodes, the wait times, and the availability that each
- * additional database costs.
+ * Applies Headrace's mathematical models to measured rates. Estimates the number of nodes needed, the wait times, and
+ * how much each additional database lowers the availability.
  *
  * Every node serves HTTP, so HTTP capacity grows with the number of nodes. Command capacity does not grow, because a
  * single owner process on one node applies all commands.
@@ -40,7 +40,8 @@ export interface Plan {
 export const nodeUtilization = 0.7
 /**
  * If the duration of batches is unknown, wait times are assumed to start climbing when the load reaches this fraction
- * of the owner's capacity. The queueing model for batches yields one half if batches can grow without limit.
+ * of the owner's capacity. The value is 0.5, because the queueing model predicts that fraction for batches of unlimited
+ * size.
  */
 const defaultKneeFraction = 0.5
 const reportedLoadFractions = [0.1, 0.25, 0.5, 0.75, 0.9]

@@ -1,4 +1,4 @@
-/** Implements `headrace plan`: reads the measurements of a load run, and prints the estimates that follow from them. */
+/** Implements `headrace plan`: reads the measurements of a load test, and prints the estimates that follow from them. */
 import { readFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
 import { limitTable } from '../../app/options.ts'
@@ -42,7 +42,7 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
   const rates: Rates = {
     nodePerSecond: nodeRate ?? (measured as Rates).nodePerSecond,
     ownerPerSecond: ownerRate ?? (measured as Rates).ownerPerSecond,
-    // If `--owner-rate` sets the owner's rate, the duration of batches at that rate is unknown.
+    // If the owner's command rate comes from `--owner-rate` and not from a measurement, the duration of batches at that rate is unknown.
     batches: ownerRate === undefined ? (measured as Rates).batches : null,
   }
   const result = computePlan(rates, rate ?? null, flags.available)

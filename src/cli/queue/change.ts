@@ -127,8 +127,8 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
     const deadLetterIds = ids ?? (await listDeadLetterIds(topic, group))
     let redriven = 0
     for (;;) {
-      // Pass all ids in every call instead of splitting the list, because the engine sorts the remaining dead letters into the
-      // order in which they were first appended.
+      // Pass all ids in every redrive call instead of splitting the list. The engine can then redrive the remaining dead letters
+      // in the order in which their messages were first published.
       const moved = deadLetterIds.length === 0 ? 0 : await topic.redrive({ group, letters: deadLetterIds, limit: chunkSizeMax })
       redriven += moved
       if (moved < chunkSizeMax) break

@@ -59,7 +59,10 @@ export async function sampleDepths(engine: QueueEngine, topics: readonly QueueTo
   return { groups }
 }
 
-/** Returns one row for each partition. The rows include rates only if there is an earlier sample. */
+/**
+ * Returns one row of queue statistics for each partition. The rows include message rates only if there is an earlier
+ * sample of the queue depths.
+ */
 export function partitionRows(now: DepthSample, before: DepthSample | null): PartitionRow[] {
   return now.groups.flatMap(({ topic, group, paused, partitions, at }) => {
     const earlier = before?.groups.find((each) => each.topic === topic && each.group === group)

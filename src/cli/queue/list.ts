@@ -125,8 +125,8 @@ const depthColumns = (terminal: Terminal): Column<Depths>[] => [
 ]
 
 /**
- * Returns the columns for the incoming and outgoing rates if the engine reports them, and otherwise a column for the
- * growth rate. Returns no columns if only one sample was taken.
+ * Returns the table columns for the rates of incoming and outgoing messages if the queue engine reports these rates,
+ * and otherwise a column for the queue's growth rate. Returns no columns if the queue was sampled only once.
  */
 function rateColumns(rows: readonly Rates[]): Column<Rates>[] {
   if (rows.some(({ outPerSecond }) => outPerSecond !== null))

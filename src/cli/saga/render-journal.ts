@@ -15,7 +15,10 @@ export interface JournalLine {
    * call to a saga step.
    */
   readonly attempts: readonly [number, number] | null
-  /** The result of the call, or the event that changed the run. 'open' means that the call started, but no result is recorded. */
+  /**
+   * The result of the call to a saga step, or the event that changed the run. 'open' means that the call started, but
+   * no result is recorded.
+   */
   readonly end: 'done' | 'failed' | 'refused' | 'open' | 'forward' | 'back' | 'parked' | 'redriven'
   readonly result?: unknown
   readonly error?: RunError

@@ -61,7 +61,7 @@ const engines: Readonly<Record<string, 'postgres' | 'mysql'>> = {
   'mariadb:': 'mysql',
 }
 
-/** The options that a database keeps from the app when --url overrides its URL. */
+/** The database options that are still taken from the app's definition when --url overrides the database's URL. */
 const tableOptionNames: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
 
 /**

@@ -51,8 +51,9 @@ async function resolveHomeOptions({ name: app, databases, home, namesHome, optio
   const homeOptions = { ...options, app, dataDir, databases, home, queue: null, databaseWaitMs: 0 }
   if (namesHome === true) return homeOptions
   const { chooseHome } = await import('../../home/choose-home.ts')
-  // Ignore errors in choosing home. An unavailable server is reported by the next query to it. If the SQLite file is another
-  // app's home, it has no decisions about this app's transactions.
+  // Ignore errors in determining which database is home. If the cause is an unavailable server, the next query to that server
+  // reports it. If the cause is a SQLite file that is another app's home, that file has no decisions about this app's
+  // transactions.
   return { ...homeOptions, home: await chooseHome(homeOptions).catch(() => null) }
 }
 

@@ -116,7 +116,10 @@ function remedy({ state, gid }: Doubt): string | null {
   }
 }
 
-/** Returns the verdicts that `headrace tx resolve` is expected to accept for this transaction, based on the known evidence. */
+/**
+ * Returns the resolutions ('commit', 'abort' or 'forget') that `headrace tx resolve` is expected to accept for this
+ * in-doubt transaction, based on the known evidence.
+ */
 function possibleVerdicts(doubt: Doubt): readonly DoubtVerdict[] {
   const { state, home, verdict, branches } = doubt
   if (!branches.some((branch) => branch.state === 'prepared')) return state === 'heuristic' ? ['forget'] : []

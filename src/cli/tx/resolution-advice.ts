@@ -21,15 +21,16 @@ export interface Advice {
    * proves neither commit nor abort.
    */
   readonly verdict: 'commit' | 'abort' | null
-  /** The verdict to use if home is permanently lost. Null if there is not enough evidence for a recommendation. */
+  /** How to resolve the in-doubt transaction if home is permanently lost. Null if there is not enough evidence for a recommendation. */
   readonly ifHomeIsLost: 'commit' | 'abort' | null
   /** The explanation of the advice, split into lines that fit a terminal. */
   readonly why: readonly string[]
 }
 
 /**
- * Returns advice on how to resolve an in-doubt transaction. Returns null if no branch is still prepared, or if home is
- * known and the transaction cannot have ended in an unavailable database.
+ * Returns advice on how to resolve an in-doubt transaction. Returns null if no branch is still prepared. Also returns
+ * null if the transaction's home is known, unless the transaction may have committed or rolled back in a database that
+ * is now unreachable.
  *
  * `mayHaveFiles` is true if the app may have SQLite files, which this function does not inspect.
  */

@@ -21,7 +21,7 @@ interface DatabaseStatistics {
   readonly database: string
   readonly attempts: number
   readonly failures: Readonly<Record<string, number>>
-  /** The fraction of transaction attempts that did not fail in this database (pᵢ in the model). */
+  /** The fraction of transaction attempts that did not fail in this database (pᵢ in the model that predicts success rates). */
   readonly success: number
 }
 

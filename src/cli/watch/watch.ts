@@ -44,7 +44,8 @@ export async function watch(terminal: Terminal, file: string): Promise<number> {
       terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: restarting`))
     }
     await program.stop(changed === null ? 'watcher ends' : 'restart', shutdown.immediate)
-    // Discard the changes that were made while the program was stopping. The next child process loads them anyway.
+    // Ignore the changes to source files that were made while the program was stopping. The next child process loads the changed
+    // files anyway.
     sources.detectChanges()
   }
   return exitCodes.ok

@@ -13,5 +13,5 @@ const watchedJson = process.env[watchedVariable]
 // Remove the environment variable so that this process's own children do not inherit it. They were not started by `--watch`.
 delete process.env[watchedVariable]
 
-/** The information from the watcher. Null if this process was not started by `--watch`. */
+/** The information that the `--watch` parent process passed to this process. Null if this process was not started by `--watch`. */
 export const watchInfo: WatchInfo | null = watchedJson === undefined ? null : (JSON.parse(watchedJson) as WatchInfo)

@@ -76,8 +76,8 @@ export class Cursors {
   }
 
   /**
-   * Updates the cursors from a broker's current metadata for a topic. A partition that was added to a known topic is
-   * read from offset 0.
+   * Updates the read positions in a topic's partitions from a broker's current metadata. A partition that was added to
+   * a known topic is read from offset 0.
    */
   update(topic: string, partitions: readonly Partition[]): void {
     const topicId = partitions[0]?.topicId ?? ''
@@ -111,8 +111,9 @@ export class Cursors {
   }
 
   /**
-   * Moves the read position in a Kafka partition to a new offset. Unless the last of the entries read so far
-   * (`entries`) already has the new position, appends an entry without a message to record it.
+   * Moves the read position in a Kafka partition to a new offset. The new position is reported by appending an entry
+   * without a message to `entries`, the list of log entries read so far. No entry is needed if the last entry already
+   * has that position.
    */
   move(cursor: Cursor, to: Offset): void {
     const { lane, partition } = cursor

@@ -34,7 +34,10 @@ export interface FetchResult {
    */
   readonly end: number
   readonly stable: number
-  /** The offset from which the partition differs from the records that were read earlier, or null if the partition has not diverged. */
+  /**
+   * The offset from which the Kafka partition no longer matches the records that were read from it earlier, because its
+   * end was truncated. Null if the partition has not diverged.
+   */
   readonly divergesAt: number | null
 }
 

@@ -190,8 +190,8 @@ const matchAllFilter = (): definition.FilterExpression =>
 const msOf = (timestamp: { toDate(): Date } | undefined): number | undefined => timestamp?.toDate().getTime()
 
 /**
- * A missing group and an unordered group share this error, because by default a broker automatically creates a missing
- * group as unordered.
+ * The same error is used for a consumer group that is missing and for one that does not preserve order. By default, a
+ * RocketMQ broker automatically creates a missing group as unordered.
  */
 const unorderedGroupError = (group: string): HeadraceError =>
   new HeadraceError(

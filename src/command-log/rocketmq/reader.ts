@@ -34,8 +34,8 @@ interface ReadState {
   readonly brokerTopic: BrokerTopic
   isBusy: boolean
   /**
-   * The time up to which the broker has redelivered all unacknowledged messages. This copy of `brokerTopic.settledAt`
-   * is updated only after the received messages were added to the reader's entries.
+   * The broker has finished redelivering the unacknowledged messages that it delivered before this time. This copy of
+   * `brokerTopic.settledAt` is updated only after the received messages were added to the list that `read` returns.
    */
   settledAt: number
   error: HeadraceError | null

@@ -18,7 +18,7 @@ const unsavedMsMax = 10_000
 
 export interface ReceiveResult {
   readonly startedAt: number
-  /** The queues that had messages which this reader had not yet acknowledged when the request started. */
+  /** The broker's queues in which this log reader still had unacknowledged messages when its request for more messages started. */
   readonly busy: ReadonlySet<number>
   /** For each queue, the age of its last message in the response: the time since the broker stored that message, in milliseconds. */
   readonly ages: ReadonlyMap<number, number>
@@ -31,7 +31,10 @@ export class RedeliveryHorizon {
   readonly #horizonByQueue = new Map<number, number>()
   #failedAt: number
 
-  /** `blockedMsMax` is the longest time for which a receive request can block a queue if the response to that request was lost. */
+  /**
+   * If the response to a receive request is lost, the RocketMQ queue delivers no further messages for a while.
+   * `blockedMsMax` is the upper bound for that time.
+   */
   constructor(blockedMsMax: number, now: number) {
     this.#blockedMsMax = blockedMsMax
     this.#failedAt = now

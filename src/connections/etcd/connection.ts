@@ -67,13 +67,13 @@ type Send<T> = (channel: Channel, token: string | null) => Promise<T>
 /** The state that all attempts of one call share. */
 interface Attempts<Result> {
   readonly deadline: number
-  /** True once the call has finished. An attempt that is still in flight is not retried. */
+  /** True once the call to etcd has finished. If one of its attempts is still in flight and then fails, it is not retried. */
   isDone: boolean
   /** Functions that release the connections to etcd that are kept open because a timed-out attempt may still get a response. */
   readonly releases: (() => void)[]
   /** Receives the late response to an attempt that timed out. Null if the call cannot use a late response. */
   readonly onLateResponse: ((response: Result) => void) | null
-  /** How long the next attempt waits for its response. */
+  /** How long the next attempt of this etcd call waits for its response. */
   nextTimeoutMs: number
   /** The indexes of the etcd cluster members that could not be reached. Once the set contains all members, the call fails immediately. */
   readonly unreachable: Set<number>
@@ -98,7 +98,10 @@ const notSentError = (message: string): HeadraceError =>
 
 const closed = { reason: 'closed', error: () => notSentError('The connection to etcd is closed.') }
 
-/** Stops an attempt if its call finished through another attempt while this attempt was waiting for its channel. */
+/**
+ * The error that stops one attempt of an etcd call, if another attempt finished the call while this attempt was waiting
+ * for its HTTP/2 connection.
+ */
 const callEndedError = new Error('The call has ended.')
 
 export class EtcdConnection {

@@ -21,7 +21,7 @@ export const codes = Object.freeze({
   invalidRecord: 87,
 })
 
-/** The client library treats these errors as permanent, but a new writer can continue after them. */
+/** The Kafka client library treats these errors as permanent, but a new producer can continue publishing after them. */
 const fencingErrors = ['PRODUCER_FENCED', 'INVALID_PRODUCER_EPOCH']
 const producerStateErrors = ['INVALID_TXN_STATE', 'INVALID_PRODUCER_ID_MAPPING', 'OUT_OF_ORDER_SEQUENCE_NUMBER', 'UNKNOWN_PRODUCER_ID']
 

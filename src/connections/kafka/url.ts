@@ -12,7 +12,7 @@ export interface KafkaUrl {
   readonly brokers: readonly Broker[]
   readonly sasl: { readonly mechanism: (typeof mechanisms)[number]; readonly username: string; readonly password: string } | undefined
   readonly tls: Tls | undefined
-  /** The values of `mechanism` and of the caller's `extraParameters`, if the URL sets them. */
+  /** The values of the URL parameter `mechanism` and of the parameters listed in `extraParameters`, if the URL sets them. */
   readonly parameters: ReadonlyMap<string, string>
 }
 

@@ -238,7 +238,7 @@ function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: Mysql
     case 3988:
       return []
   }
-  // This covers foreign key violations, and CHECK constraints on MariaDB.
+  // SQLSTATE class 23 covers foreign key violations, and also CHECK constraint violations on MariaDB.
   if (sqlState.startsWith('23')) return /CONSTRAINT `([^`]+)`/.exec(sqlMessage)?.slice(1) ?? []
   return sqlState.startsWith('22') ? [] : null
 }

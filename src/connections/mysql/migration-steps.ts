@@ -78,9 +78,10 @@ function statementsOf(tables: Tables, { version, sql, done }: Step, index: numbe
 }
 
 /**
- * Converts a guarded statement to script text. MySQL has no IF statement outside stored programs, so the script selects
- * the statement as a string and runs it as dynamic SQL. The commits are for sessions without autocommit: SET locks the
- * rows that it reads, and two sessions that kept those locks would deadlock when they record the version.
+ * Converts a migration statement and its SQL condition to script text. MySQL has no IF statement outside stored
+ * programs, so the script selects the statement as a string and runs it as dynamic SQL. The script's COMMIT statements
+ * are for sessions without autocommit: SET locks the rows that it reads, and two sessions that kept those locks would
+ * deadlock when they record the version of the tables.
  */
 const toScript = ({ when, sql }: GuardedStatement): string =>
   when === undefined ? sql : dynamicSql(`if(${when},\n  ${sqlLiteral(sql.trim().replace(/;$/, ''))}, 'do 0')`)

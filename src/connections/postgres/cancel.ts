@@ -26,8 +26,8 @@ interface Session {
 const cancelCode = 80877102
 const sslCode = 80877103
 /**
- * How long the connection stays open while a pooler waits for an unresponsive server, in milliseconds. This wait does
- * not keep the process alive.
+ * How long the connection of a cancel request stays open while a connection pooler waits for an unresponsive server, in
+ * milliseconds. This wait does not keep the process alive.
  */
 const pooledMsMax = 60_000
 

@@ -112,8 +112,8 @@ export class PostgresConnection {
   #lost: HeadraceError | null = null
   #tainted = false
   /**
-   * True if reads can skip the check for a read-only server. It is computed when the connection is acquired, so that a
-   * new connection is trusted even if its server is slow.
+   * True if reads can skip the periodic check that the server has not become read-only. It is computed when the
+   * connection is acquired, so that a new connection skips the check even if its server is slow.
    */
   readonly #isTrusted: boolean
   #isReadOnly = false
@@ -251,8 +251,8 @@ export class PostgresConnection {
 
   /** Marks the session's settings as unknown, because app code that gets the `pg` client may change them. */
   invalidateSettings(): void {
-    // Use an empty string (unknown settings) rather than null (the server's defaults), because the settings that a branch applied
-    // are still in the session.
+    // Record the session's settings as unknown (an empty string), not as the server's defaults (null), because the settings that
+    // a transaction branch applied are still in the session.
     this.#state.settings &&= ''
     this.#state.wasExposed = true
   }

@@ -73,17 +73,21 @@ export const raise = (message: string, ...values: string[]): string =>
  */
 export interface SchemaPlacement extends TableGroup {
   /**
-   * The schema for Headrace's tables. By default, it is the schema where they were already created for the first schema
-   * of the search path. If they do not exist yet, it is the default schema for new tables.
+   * The schema for Headrace's tables. By default, it is the schema of the existing tables that are associated with the
+   * first schema of the search path (see `schema.ts`). If there are no such tables yet, it is the default schema for
+   * new tables.
    */
   readonly schema: string | undefined
   /**
-   * Statements that run before a second set of Headrace's tables is created, when the search path already leads to a
-   * set. They can read the new set's schema from the variable `headrace_schema`, and the existing set's schema from
-   * `headrace_found[1]`.
+   * Statements that run if Headrace's tables are about to be created although the search path already finds them in
+   * another schema. The statements can read the new schema from the variable `headrace_schema`, and the existing schema
+   * from `headrace_found[1]`.
    */
   readonly beforeSecond?: string
-  /** Statements that run before the tables are created, if the first schema of the search path has no such tables yet. */
+  /**
+   * Statements that run before Headrace's tables are created, but only if the first schema of the search path does not
+   * contain these tables yet.
+   */
   readonly beforeFirst?: string
   /** The privileges that the migration script itself needs on each table. The script fails if row-level security restricts any of them. */
   readonly privileges?: TablePrivileges

@@ -30,8 +30,8 @@ export interface MovableTables extends TableGroup {
   /** A LIKE pattern for the names of the functions that move with the tables. */
   readonly functions?: string
   /**
-   * True if new tables will be created when the move to another schema finds no tables to move. Such a move is refused
-   * if the tables do exist, in a schema that the search path does not lead to.
+   * True if these tables will be created from scratch in the target schema when there are none to move there. The move
+   * is then refused if the tables do exist in a schema that the search path does not lead to.
    */
   readonly isExpected?: boolean
   /** Throws if the tables are in use and must not be moved. Called both before and after the tables are locked. */

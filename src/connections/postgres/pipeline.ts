@@ -29,9 +29,9 @@ export interface PipelineStatement {
   /** True if the statement may return rows. */
   readonly rows: boolean
   /**
-   * Identifies the locks that the transaction holds: the object stays the same until the transaction releases a lock.
-   * Set only for a statement whose parameter types are inferred from columns. A pipeline contains at most one such
-   * statement.
+   * A token for the locks that the transaction holds: it stays the same object until the transaction releases a lock.
+   * When the token changes, the parameter types of the prepared statement are checked again. Set only for a statement
+   * whose parameter types are inferred from columns. A pipeline contains at most one such statement.
    */
   readonly locks?: object | undefined
   /** True for a helper statement that is appended to a pipeline. Error messages quote the preceding statement instead of the helper. */

@@ -45,7 +45,7 @@ const clientStates = new WeakMap<object, ClientState>()
  */
 function connectionIdentityOf(client: EventEmitter & { readonly connection?: object }): object {
   if (client.connection !== undefined) return client.connection
-  // If a wrapper simply forwards `on` to the real client, the call returns that real client.
+  // If `client` is a wrapper that simply forwards the `on` method to the real `pg` client, calling `on` returns that real client.
   const wrapped: typeof client = client.on('end', ignored)
   return wrapped instanceof EventEmitter ? (wrapped.off('end', ignored).connection ?? wrapped) : client
 }

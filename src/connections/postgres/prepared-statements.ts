@@ -55,8 +55,8 @@ interface CachedStatement {
   /** The types of the statement's parameters, or null if the server has not reported them. */
   types: string | null
   /**
-   * Identifies the locks that the transaction held when the statement was last parsed. The object stays the same until
-   * that transaction releases a lock.
+   * An object that identifies the database locks that the transaction held when this prepared statement was last
+   * parsed. The transaction uses the same object until it releases a lock.
    */
   parsedUnder: object | undefined
 }
@@ -141,8 +141,8 @@ export class PreparedStatements {
   }
 
   /**
-   * Marks the statements that a successful pipeline has prepared as ready. `types` holds the parameter types that the
-   * server reported for the one statement that was described.
+   * Marks cached prepared statements as ready for reuse, after the pipeline that prepared them has succeeded. `types`
+   * holds the parameter types of the one statement for which the pipeline requested them from the server.
    */
   confirm(uses: readonly StatementUse[], types: string | null): void {
     for (const { cached } of uses) {
@@ -157,8 +157,8 @@ export class PreparedStatements {
   }
 
   /**
-   * Invalidates all cached query plans after a table has changed. Several components may share a user-supplied pool.
-   * This then affects the plans (the `PlanGeneration` counter) of the component that used this connection first.
+   * Invalidates all cached query plans after a table has changed. If several Headrace components share a user-supplied
+   * pool, this invalidates the plans (the `PlanGeneration` counter) of whichever component used this connection first.
    */
   invalidatePlans(): void {
     this.#plans.invalidate()

@@ -24,8 +24,8 @@ export interface TableGroup {
   /** The table that represents this group of tables. All other tables of the group are in the same schema as this table. */
   readonly table: string
   /**
-   * The first column of the table that represents this group of tables. The comment on this column records which schema
-   * of the search path the tables belong to.
+   * The first column of `table`, the table that represents this group of Headrace's tables. The SQL comment on this
+   * column records the schema of the search path for which the tables were created.
    */
   readonly column: string
   /** The name of the option that sets the schema, for error messages. */
@@ -85,9 +85,10 @@ export const schemasFor = (group: TableGroup, base: string): string =>
   and (n.nspname = ${base} or (${isNoted(base)} and ${isTrusted(base)})) order by 1)`
 
 /**
- * Returns a SQL expression that lists, as text or null, all schemas whose tables have a comment that assigns them to
- * the schema `base`, whether or not the tables' owner is trusted. If no owner is trusted, the tables may still be this
- * app's, because a REVOKE may have removed their owner's privileges.
+ * Returns a SQL expression that lists the schemas whose Headrace tables have a comment saying that they belong to the
+ * schema `base`. Its value is text, or null if there are none. Tables are included even if the role that owns them
+ * lacks the privileges to be trusted. If no such role is trusted, the tables may still be this app's, because a REVOKE
+ * may have removed the role's privileges.
  */
 export const notedFor = (group: TableGroup, base: string): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)} and ${isNoted(base)})`
@@ -130,8 +131,8 @@ export interface TableLocation {
   readonly schema: string
   readonly isMade: boolean
   /**
-   * `byPath` lists the schemas in which the search path finds Headrace's tables. `base` is the schema on the search
-   * path that those tables belong to, even if they are stored in another schema.
+   * `byPath` lists the schemas in which the search path finds Headrace's tables. `base` is the schema of the search
+   * path for which the tables were created. The tables themselves may be stored in another schema.
    */
   readonly byPath: readonly string[]
   readonly base: string | null

@@ -135,9 +135,9 @@ const hasDomain = ({ table }: SharedTables): string =>
   `exists (select from pg_type where typnamespace = to_regnamespace(${base}) and typname = '${table}' and typtype = 'd')`
 
 /**
- * Returns a statement that creates a domain in `public` to reserve the table name while the tables are in another
- * schema. It does nothing if the account may not create objects in `public`, because that account cannot create a
- * second set of tables there either.
+ * Returns a statement that reserves a table's name in `public` while the queue or lock tables are in another schema. It
+ * creates a PostgreSQL domain with that name, so that earlier releases cannot create a second set of tables. It does
+ * nothing if the account may not create objects in `public`, because that account cannot create tables there either.
  */
 const reserveNameSql = (tables: SharedTables): string => `do $name$ begin
 if ${schemasFor(tables, base)} <> '{}' and not ${hasTables(tables, base)} and not ${hasDomain(tables)}
@@ -180,9 +180,9 @@ ${reserveNameSql(tables)}`
 
 /**
  * Moves the queue or lock tables, which all programs on a database share, to another schema. Call it after `moveTables`
- * has moved Headrace's own tables, in the same transaction. The shared tables move only together with the Headrace
- * tables that belong to the schema `public`, never with those of another app. Throws 'engine-refused' while programs
- * that use the shared tables are connected.
+ * has moved Headrace's own tables, in the same transaction. The shared tables belong to the schema `public`. So they
+ * move only when the Headrace tables that belong to `public` move, and never when another app's tables do. Throws
+ * 'engine-refused' while programs that use the shared tables are connected.
  */
 export async function moveSharedTables(run: Run, tables: SharedTables, to: string, database: string): Promise<string[]> {
   const refuseInUse = async (): Promise<void> => {

@@ -183,7 +183,8 @@ export class RedisConnection {
         resolve(value)
       }
       this.#evalsha[as](script.sha, 1, key, ...args).then(onReply, (error: unknown) => {
-        // Do not resend a script whose caller has stopped waiting. The script would arrive after the calls that were sent to undo it.
+        // Do not resend a Redis script whose caller has stopped waiting. The caller may already have sent calls to undo the
+        // script's effect, and the script would arrive after them.
         if (!errorMessage(error).startsWith('NOSCRIPT') || !this.#pending.has(pending)) return this.#fail(pending, error)
         this.#eval[as](script.text, 1, key, ...args).then(onReply, (reason: unknown) => this.#fail(pending, reason))
       })

@@ -58,7 +58,7 @@ export class Session {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Makes a call to one of the proxies. The caller must check the status in each response. */
+  /** Makes a call to one of the RocketMQ proxies. The caller must check the status in each response. */
   async call<Response>(proxies: readonly Address[], { method, request, responseType, holdMs = 0 }: Call<Response>): Promise<Response[]> {
     this.lifetime.throwIfClosed()
     const failedAt = (each: Address): number => this.#failedAt.get(formatAddress(each)) ?? 0
@@ -105,8 +105,8 @@ export class Session {
         'engine-refused',
         `The RocketMQ topic '${topic}' does not preserve order. Create it with -a +message.type=FIFO.`,
       )
-    // A proxy that is embedded in a broker reaches only that broker, so use the advertised proxies if they differ between
-    // brokers. If all brokers advertise the same proxies, the addresses in the URL are more reliable.
+    // A RocketMQ proxy that is embedded in a broker reaches only that broker. So if the brokers advertise different proxy
+    // addresses, use those addresses. If all brokers advertise the same proxies, the addresses in the URL are more reliable.
     const differ = new Set(all.map((queue) => proxiesOf(queue).map(formatAddress).join())).size > 1
     return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
       .map(([broker, own]) => ({ broker, proxies: differ ? proxiesOf(own[0]) : proxies, queues: own }))

@@ -125,8 +125,8 @@ export class GroupCommit<Note = void> {
 }
 
 /**
- * Runs a call, and returns a function that settles the call's promise. A `HeadraceError` rejects only this call. Any
- * other error aborts the group's transaction.
+ * Runs one call of a group commit, and returns a function that settles the call's promise. A `HeadraceError` rejects
+ * only this call. Any other error aborts the transaction that the calls share.
  */
 function runCall(run: () => unknown, result: Deferred<unknown>): () => void {
   try {

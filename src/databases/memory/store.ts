@@ -110,7 +110,7 @@ export class MemoryStore {
     this.sessions.add(session)
     for (const partitionEpoch of epochs) {
       this.#epochs.set(partitionName(partitionEpoch), partitionEpoch.epoch)
-      // The branches of one owner share the lock on the epoch. Raising the epoch waits for these branches.
+      // Each branch of an owner holds a shared lock on the epoch. Raising the epoch waits for these branches to end.
       this.#holdersOf(partitionEpoch).add(session)
     }
     return session

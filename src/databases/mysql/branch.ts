@@ -250,7 +250,8 @@ export class MysqlBranch implements Branch {
         { details: { database: name, gid: this.gid }, cause: error },
       )
     }
-    // If `abort` was called just as the response arrived, it was too late to prevent the commit, but it has taken over the connection.
+    // If `abort` was called just as the response to the commit arrived, it was too late to prevent the commit. But `abort` is now
+    // responsible for the connection, so do not release it here.
     if (this.#hasEnded()) return
     this.#state = 'ended'
     this.#connection.release()
@@ -278,8 +279,8 @@ export class MysqlBranch implements Branch {
       await this.#connection.run(`xa end ${xid}`, options).catch(() => undefined)
       try {
         await this.#connection.run(`xa rollback ${xid}`, options)
-        // This class does not see the errors of the raw client, so check that the connection still accepts writes before it
-        // returns to the pool.
+        // This class does not see the errors of statements that the app sends directly on the driver's client. So check that the
+        // connection still accepts writes before it returns to the pool.
         if (this.#client !== null) await this.#connection.acceptsWrites(abortTimeoutMs)
         this.#connection.release()
       } catch {

@@ -43,8 +43,8 @@ export async function recoverOrphanedBranch(
     await run(noopInsert)
     await run(`set session wait_timeout = ${idleTimeoutS}`)
     await run(`xa start ${xid}`)
-    // The original branch may have ended before XA START reserved the same name for a second branch. In that case the original's
-    // marker is visible, and the second branch need not be prepared.
+    // Recovery starts a dummy branch with the same name as the original branch. The original may have ended before that XA START.
+    // In that case the original's marker is visible, and the dummy branch need not be prepared.
     if ((await run(markerRead(layout, gid, participant))).length === 0)
       for (const text of [noopInsert, `xa end ${xid}`, `xa prepare ${xid}`]) await run(text)
     return true

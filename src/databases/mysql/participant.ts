@@ -250,7 +250,8 @@ export class MysqlParticipant implements Participant {
       const [raise, read] = this.#epochStatements(epochs)
       const options = { timeoutMs: this.#lockingTimeoutMs, own: true, shape: 'raising epochs' }
       try {
-        // A single epoch is raised in autocommit mode, so that a power cut cannot leave an open transaction on the server.
+        // If there is only one epoch to raise, do so in autocommit mode, so that a power cut cannot leave an open transaction on
+        // the server.
         if (epochs.length > 1) await connection.run('start transaction', options)
         await connection.run(raise, options)
         const [result] = await connection.run(read, options)

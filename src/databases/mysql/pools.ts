@@ -57,8 +57,8 @@ export class Pools {
   readonly #attached = new Map<string, Connection>()
   readonly #layouts: Layouts
   /**
-   * The separate database that the option `headraceSchema` names for Headrace's tables. Set to null once these tables
-   * are verified to belong to the user's database.
+   * The name of the separate database that holds Headrace's tables (the option `headraceSchema`), while it is still
+   * unverified. Set to null once the tables are verified to belong to the user's database.
    */
   #unverifiedDatabase: string | null
   #verifiedLayout: Layout | null = null

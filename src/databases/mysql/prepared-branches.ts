@@ -70,8 +70,9 @@ export class PreparedBranches {
   /** For each session that prepared a branch, the time at which it was first found to be still connected. */
   readonly #connectedSince = new Map<number, number>()
   /**
-   * The orphaned branches that this process has put back on the server's list of prepared branches (XA RECOVER). Such a
-   * list entry may contain no changes, so committing it does not prove that the original branch committed.
+   * The prepared branches that the server had lost from its list of prepared branches (XA RECOVER), and that this
+   * process has put back on that list. A restored entry may contain no changes, so committing it does not prove that
+   * the original branch committed.
    */
   readonly #recovered = new Map<string, number>()
 
@@ -164,7 +165,7 @@ export class PreparedBranches {
     } catch (error) {
       const errorNumber = errnoOf(error)
       if (errorNumber === errno.xaRolledBack) return false
-      // On MySQL, this commit or rollback of the prepared branch waits for a running backup, as the first attempt did, and can time out.
+      // On MySQL, a commit or rollback of a prepared branch waits for a running backup, and can time out. That also applies to this retry.
       if (errorNumber === errno.lockWaitTimeout) throw this.#busyError(gid, 'the server has locked its tables, for example for a backup')
       if (errorNumber !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
@@ -215,7 +216,8 @@ export class PreparedBranches {
 
   /**
    * On MariaDB, throws 'sql-busy' if the branch still has an uncommitted marker. If the server has lost the branch from
-   * its list of prepared branches, first puts the branch back on that list, so that a retry can finish it.
+   * its list of prepared branches, this method puts it back on that list before throwing, so that a retry can commit or
+   * roll it back.
    */
   async #recoverOrphan(connection: Connection, gid: string): Promise<void> {
     if (!this.#host.isMariadb() || !(await this.#hasUncommittedMarker(connection, gid))) return
@@ -252,7 +254,8 @@ export class PreparedBranches {
   /** Returns true if the branch's marker row has been written but not committed. */
   async #hasUncommittedMarker(connection: Connection, gid: string): Promise<boolean> {
     if ((await this.#findMarkerWriter(connection, gid)) === null || (await this.#readMarker(connection, gid)) !== null) return false
-    // Look up the session that wrote the marker again, because the marker may have been committed and deleted between the first two reads.
+    // Query the session that wrote the branch's marker a second time, because the marker may have been committed and deleted
+    // between the two reads above.
     return (await this.#findMarkerWriter(connection, gid)) !== null
   }
 

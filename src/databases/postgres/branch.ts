@@ -104,7 +104,7 @@ export class PostgresBranch implements Branch {
   readonly #running = new Set<Promise<unknown>>()
   /** Collects statements to send them as one message. While this field is set, statements are added to it instead of being sent. */
   #pipelined: PipelinedCalls | null = null
-  /** True if the collected statements are to be sent in the same message as the COMMIT. */
+  /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
 
   private constructor(context: BranchContext) {
@@ -120,8 +120,8 @@ export class PostgresBranch implements Branch {
     this.#beforePrepare = beforePrepare
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
-    // Above READ COMMITTED, the first query takes the snapshot for the whole transaction. Use SET statements there, which take no
-    // snapshot, because the app may want to run LOCK TABLE first.
+    // Above READ COMMITTED, the first query takes the snapshot for the whole transaction. At those isolation levels, apply the
+    // settings with SET statements, which take no snapshot, because the app may want to run LOCK TABLE first.
     const settingParts = isolation === 'read committed' ? [settingsAtOnce] : settingsOneByOne
     this.#preamble = [
       // Never send BEGIN as a named prepared statement. If the server no longer knew the name, the following statements would run
@@ -336,7 +336,8 @@ export class PostgresBranch implements Branch {
       pipelined?.rejectFailedCall(error)
       throw isSent ? this.#systemSchema.mapError(error) : error
     } finally {
-      // No caller reads the results of the pipelined calls. The result of the commit shows whether they took effect.
+      // No caller reads the results of the database calls that were pipelined with the commit. The result of the commit shows
+      // whether they took effect.
       pipelined?.resolve([])
     }
   }
@@ -432,7 +433,8 @@ export class PostgresBranch implements Branch {
       // builds for a database method verifies its column types itself.
       const locks = table === undefined && values.length > 0 ? this.#lockToken : undefined
       const zone = this.#clientZone
-      // Do not send the time zone statement before a savepoint command, because a failed transaction would refuse it.
+      // Do not send the statement that sets the time zone to UTC ahead of a savepoint statement, because PostgreSQL would refuse
+      // it in a failed transaction.
       const first = before ?? (zone === null ? [] : [setUtcSql])
       const pipelined = this.#pipelined
       const parts = [

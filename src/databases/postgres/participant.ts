@@ -474,8 +474,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       return await use(connection)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'tables-missing' || error.cause === undefined) throw error
-      // One of Headrace's tables is missing. The tables may have moved to another schema. Or the missing table is added by a
-      // schema upgrade, which is either still pending or was just run by another process.
+      // One of Headrace's tables is missing. Either the tables have moved to another schema, or the missing table comes with an
+      // upgrade of the tables. That upgrade is still pending, or another process has just run it.
       await systemSchema.resolve(connection)
       const isAdded = mentionsAddedTable(error.message)
       if (!isAdded && systemSchema.isResolved && systemSchema.schema === schema) throw error

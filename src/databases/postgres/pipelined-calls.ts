@@ -29,7 +29,10 @@ export class PipelinedCalls {
     for (const { parts, response } of this.#calls) response.resolve(parts.map(() => results[next++] ?? noResult))
   }
 
-  /** Rejects the call whose statement caused the error, if there is such a call. The batch then records that call as its first failure. */
+  /**
+   * Rejects the pipelined database call whose statement caused the error, if there is such a call. The batch then
+   * records that call as its first failure.
+   */
   rejectFailedCall(error: unknown): void {
     const failed = failedStatements.get((error as Error).cause as object)
     this.#calls.find(({ parts }) => failed !== undefined && parts.includes(failed))?.response.reject(error)

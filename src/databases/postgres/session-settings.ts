@@ -25,8 +25,8 @@ export const sessionSettingsSql = settings.map(([name, value]) => `set ${name} =
 export const transactionSettings: readonly string[] = settings.map(([name, value]) => `set local ${name} = '${value}'`)
 
 /**
- * The only setting that is omitted when the app uses the raw `pg` client, because `pg` reads and writes a `timestamp`
- * in the time zone of the process.
+ * Sets the time zone to UTC. This is the only session setting that is omitted when the app uses the raw `pg` client,
+ * because `pg` reads and writes a `timestamp` in the time zone of the process.
  */
 export const setUtcSql = "set local timezone = 'UTC'"
 

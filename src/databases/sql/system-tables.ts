@@ -119,7 +119,7 @@ export function decisionOf(row: Row): Decision {
   return {
     gid: String(row['gid']),
     verdict: row['verdict'] === 'commit' ? 'commit' : 'abort',
-    // The first release stored the names in PostgreSQL as a plain comma-separated list, and not as a JSON array.
+    // The first release stored the participant names in PostgreSQL as a plain comma-separated list, and not as a JSON array.
     participants: names.startsWith('[') ? (JSON.parse(names) as string[]) : names.split(',').filter((name) => name !== ''),
     decidedAt: Number(row['decided_at']),
   }

@@ -184,10 +184,10 @@ function mainLaps(hits: number): number {
   const one = none * hits
   const two = (one * hits) / 2
   if (none < 1e-12) return 1e12
-  // Let laps(c) be the expected number of a key's remaining laps through the main queue if its hit counter is c at the start of a
-  // lap. `one`, `two` and `more` are the probabilities of that many hits in a lap. A lap that starts with c = 0 and has no hits
-  // is the last. So laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and similarly for c = 1 and c = 2. The matrix below
-  // holds these three equations.
+  // Let laps(c) be the expected number of a cache key's remaining passes (laps) through S3-FIFO's main queue if its hit counter
+  // is c at the start of a lap. `one`, `two` and `more` are the probabilities of that many hits in a lap. A lap that starts with
+  // c = 0 and has no hits is the last. So laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and similarly for c = 1 and c =
+  // 2. The matrix below holds these three equations.
   const more = 1 - none - one - two
   const a = [
     [1 - one, -two, -more],

@@ -105,8 +105,9 @@ export function gatewayOf(definition: Definition, link: Link): Gateway {
 }
 
 /**
- * Submits a command and returns its receipt. Rejects if the owner refuses the command immediately. If the owner refuses
- * the command later, the receipt's `outcome` and `durable()` reject instead.
+ * Submits a command and returns a `Receipt`, an object through which the caller can wait for the command. Rejects if
+ * the owner refuses the command immediately. If the owner refuses the command later, that object's `outcome` and
+ * `durable()` reject instead.
  */
 async function receiptOf(message: CommandMessage, definition: Definition, link: Link): Promise<Receipt> {
   const { key } = await validateCommand(definition.commands, definition.options, message)

@@ -13,8 +13,8 @@ export interface OldCapabilities {
 }
 
 /**
- * Adds the deprecated capability flags. `stablePositions` equals `dedupes`, because the engines that keep a message's
- * position are the engines that deduplicate by message id.
+ * Adds the deprecated capability flags of a queue engine. `stablePositions` (a message keeps its position) is copied
+ * from `dedupes` (the engine deduplicates by message id), because the same engines have both properties.
  */
 export function withOldCapabilities<Now extends { readonly dedupes: boolean }>(now: Now): Now & OldCapabilities {
   return Object.freeze(withOldFields(now, { leases: true, delays: true, gaps: true, stablePositions: now.dedupes }))

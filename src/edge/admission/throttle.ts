@@ -52,11 +52,11 @@ const creditMax = 1_000
  */
 const entriesMax = 10_000
 
-/** The error codes which indicate that the owner would also refuse similar commands. */
+/** The error codes of a refusal that indicate an overload, in which the owner would also refuse similar commands. */
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-full', 'queue-slow', 'rate-limited'])
 /**
- * The values of a refusal's `details.of` for limits that do not predict the refusal of other commands: the limit of a
- * single key, and the limit on id lookups for invalid commands.
+ * Names the limits whose refusals do not predict that other commands will be refused: the limit of a single key, and
+ * the limit on id lookups for invalid commands. A refusal names its limit in `details.of`.
  */
 const narrowLimits: ReadonlySet<unknown> = new Set(['key', 'lookups'])
 

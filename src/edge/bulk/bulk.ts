@@ -103,8 +103,8 @@ class Line implements Caller {
   text: string | null = null
   bytes: number
   /**
-   * The time at which the wait for this line's outcome expired, or null. After that time, the edge waits only for the
-   * owner to persist the command.
+   * The time at which the wait for the outcome of this line (command) of a bulk request expired, or null. After that
+   * time, the edge waits only for the owner to persist the command.
    */
   expiredAt: number | null = null
   /**
@@ -209,8 +209,8 @@ class BulkResponse extends Readable {
   }
 
   /**
-   * Ends the wait for the outcome of a bulk request's line after its client has disconnected. No timer is left to end
-   * the wait, and the owner counts the line as a waiting caller until the wait has ended.
+   * Stops waiting for the outcome of one line (command) of a bulk request, after the client has disconnected. No timer
+   * is left to end the wait, and the owner counts the line as a waiting caller until the wait has ended.
    */
   #abandon(line: Line): void {
     line.isAbandoned = true

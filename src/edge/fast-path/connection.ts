@@ -54,11 +54,14 @@ export class FastPathConnection {
   readonly #handler: ConnectionHandler
   #state: State = 'new'
   /**
-   * After the connection is handed over to Node's HTTP server, this placeholder represents the response that the fast
-   * path has not finished yet, in Node's queue of responses.
+   * A placeholder in the response queue of Node's HTTP server. It stands for a response that Headrace's own HTTP
+   * handling (the fast path) had not finished when it handed the connection over to that server.
    */
   #placeholder: ServerResponse | null = null
-  /** How long the connection had been inactive when its timer was last set. 0 while the timer is set to the shortest timeout. */
+  /**
+   * How long the connection had been inactive when its inactivity timer was last set. Each connection state has its own
+   * timeout, and the value is 0 while the timer is set to the shortest of them.
+   */
   #inactiveMs = 0
 
   constructor(socket: Socket, handler: ConnectionHandler) {
@@ -86,8 +89,8 @@ export class FastPathConnection {
       return
     }
     this.#state = 'resting'
-    // The placeholder stands for this response in the response queue of Node's HTTP server. Finish it as Node finishes its own
-    // responses: on the next tick, and only if the connection is still writable.
+    // A placeholder response reserves the position of this fast-path response in the response queue of Node's HTTP server. Finish
+    // the placeholder as Node finishes its own responses: on the next tick, and only if the connection is still writable.
     if (this.#placeholder !== null && this.socket.writable) process.nextTick(finish, this.#placeholder)
   }
 
@@ -118,8 +121,8 @@ export class FastPathConnection {
   }
 
   /**
-   * All states share one timer, which any traffic on the socket postpones. A timeout per state would have to be set
-   * twice for every request.
+   * All states of the connection share one inactivity timer, which any traffic on the socket postpones. With a separate
+   * timeout for each state, the timer would have to be set twice for every request.
    */
   #resetTimeout(): void {
     this.#inactiveMs = 0

@@ -39,8 +39,8 @@ export class FastPath implements ConnectionHandler {
   readonly #keepAliveHeaders: string
   readonly #connections = new Set<FastPathConnection>()
   /**
-   * The connection that is being handed over to Node's HTTP server, while Node parses a placeholder for the
-   * connection's unfinished request.
+   * The connection that is being handed over to Node's HTTP server. It is set only while Node parses a dummy request,
+   * which stands in for a request of this connection that is still in progress.
    */
   #handingOver: FastPathConnection | null = null
 
@@ -126,7 +126,8 @@ export class FastPath implements ConnectionHandler {
   #onExpectation(response: ServerResponse): void {
     const connection = this.#handingOver
     this.#handingOver = null
-    // Respond with 417 to a real client, as Node does when 'checkExpectation' has no listener.
+    // This `Expect` header comes from a real client, not from the fast path's internal placeholder request. Respond with 417, as
+    // Node does when 'checkExpectation' has no listener.
     if (connection === null) response.writeHead(417).end()
     else connection.setPlaceholder(response)
   }

@@ -90,8 +90,9 @@ class CommandResponder implements Caller {
   }
 
   /**
-   * `endsAt` is the deadline of the wait for the outcome, on the monotonic clock. It is undefined until the first check
-   * of whether the client is still connected, because the clock is not read before then.
+   * `endsAt` is the deadline of the wait for the outcome, on the monotonic clock. This method periodically checks
+   * whether the client is still connected. `endsAt` is undefined until the first such check, because the clock is not
+   * read before then.
    */
   #waitFor(handle: Taken, leftMs: number, endsAt?: number): void {
     this.#timer = setTimeout(

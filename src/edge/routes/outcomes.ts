@@ -33,7 +33,8 @@ export function getOutcome(edge: Edge) {
       return preparePendingReply(reply, command, id)
     } catch (cause) {
       const error = asHeadraceError(cause)
-      // 'streams-full' stays an HTTP error, because clients rely on getting 429 when `eventStreamsMax` is exceeded.
+      // Report 'streams-full' as an HTTP error instead of inside the event stream, because clients rely on getting 429 when
+      // `eventStreamsMax` is exceeded.
       if (!asEvents || !error.retryable || error.code === 'streams-full') throw error
       if (lastEventWasOutcome(headers['last-event-id'])) return reply.code(204).send()
       return retryEventBody(reply, reportProblem(error, edge.log, 'a request failed', { method: request.method, url: request.url }))

@@ -21,8 +21,8 @@ export function toServedApp(app: Servable, log: Logger): ServedApp {
 }
 
 /**
- * Wraps an app object, and adds the metrics and OpenAPI operations to its link. The owner alone can provide neither the
- * schemas nor the metrics.
+ * Wraps an app object, and adds the operations that return the metrics and the OpenAPI document to its link. They are
+ * added here because the owner itself cannot provide the metrics or the app's schemas.
  */
 function wrapAppObject(app: App, log: Logger): ServedApp {
   const { definition, link } = app

@@ -9,8 +9,9 @@ export interface JournalImport {
   /** The app's configured limit on the number of stored outcomes. */
   readonly outcomesMax: number
   /**
-   * Call this if home has already imported the journal. Throws 'data-diverged' if the journal is in the 'open' state.
-   * The import closed the original, so an open journal is a restored copy that may have newer data.
+   * Call this if home has already imported the journal (the state file of version 0.1.0). Throws 'data-diverged' if the
+   * journal is in the 'open' state. The import closed the original, so an open journal is a restored copy that may have
+   * newer data.
    */
   refuseIfRestored(home: string): void
   /**
@@ -25,7 +26,10 @@ export interface JournalImport {
    * throws 'stopping' if the app has been asked to stop.
    */
   betweenPages(): Promise<void>
-  /** Marks the journal as closed, so that version 0.1.0 refuses it. This is the last step before home commits the import. */
+  /**
+   * Marks the journal (the state file of version 0.1.0) as closed, so that version 0.1.0 refuses it. This is the last
+   * step before home commits the import of the journal.
+   */
   close(): Promise<void>
 }
 

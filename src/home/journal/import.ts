@@ -96,7 +96,8 @@ function createImport(journal: Journal, options: HomeOptions, outcomesMax: numbe
 async function finishServers({ identity, epoch, decisions }: Journal, options: HomeOptions): Promise<Decision[]> {
   const servers = options.databases.filter(isOnServer)
   if (servers.length > 0) {
-    // Use the epoch that the next start of version 0.1.0 would use, because that version may still continue with the data at this point.
+    // Use the epoch that the next start of Headrace 0.1.0 would use. The import of its journal has not finished, so that version
+    // may still be started on this data again.
     const { coordinator } = await takeOverServers({ identity, epoch: epoch + 1, decisions }, servers, options)
     await withTimeout(coordinator.close(), closeMsMax)
   }

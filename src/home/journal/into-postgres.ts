@@ -24,8 +24,8 @@ import type { JournalImport, ImportTarget } from './import-contract.ts'
 /** The timeout for the statement that writes one page of rows, in milliseconds. */
 const pageMsMax = 60_000
 /**
- * An epoch that is higher than any start of version 0.1.0 can reach. It prevents a 0.1.0 node from running on a copy of
- * the journal while home is in use.
+ * An epoch that a node of version 0.1.0 can never reach by restarting. It prevents such a node from running on a copy
+ * of the journal (its state file) while home is in use.
  */
 const lastEpoch = 2 ** 48
 

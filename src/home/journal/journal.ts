@@ -26,7 +26,7 @@ export type JournalState = keyof typeof formats
 /** The maximum numbers of rows and characters in one page. The import reads and writes a page at a time. */
 const pageRowsMax = 2_048
 const pageCharactersMax = 4 * 1024 ** 2
-/** The number of recent outcomes that are examined to decide which app a journal belongs to. */
+/** The number of recent outcomes that are examined to decide which app a journal (the state file of version 0.1.0) belongs to. */
 const lastOutcomes = 1_000
 
 const commandColumns = 'position, key, id, command, tenant, input, accepted_at as acceptedAt, attempts'
@@ -176,7 +176,7 @@ export class Journal {
 
   /**
    * Returns the keys that have parked commands or are blocked by a dead letter. A key with parked commands but no row
-   * in `blocked` was already resuming, so it gets `retryAt` 0.
+   * in the `blocked` table was already being unblocked, so it gets `retryAt` 0 (due immediately).
    */
   blockedKeys(): Omit<BlockedKey, 'parked'>[] {
     return this.file

@@ -10,7 +10,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
 
-/** The maximum time to wait for the journal's lock, in milliseconds. A killed node needs a moment to exit and release the lock. */
+/**
+ * The maximum time to wait for the lock on the journal (the state file of version 0.1.0), in milliseconds. A killed
+ * node needs a moment to exit and release the lock.
+ */
 const lockWaitMsMax = 1_000
 
 /**

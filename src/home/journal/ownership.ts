@@ -29,8 +29,8 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
     // Several apps may have used the same journal file of version 0.1.0, one after the other. Each app needs its command ids,
     // even if another app has already imported the journal.
     if (journal.state === 'taken') return wroteOurFile && !isMarked && files.some(({ name }) => known.has(name))
-    // A matching SQLite file name is enough to prove that the 0.1.0 journal belongs to this app. If that SQLite file is missing,
-    // the import of the journal reports it.
+    // If the 0.1.0 journal lists the name of one of this app's SQLite files, that is enough to prove that the journal belongs to
+    // this app. If that SQLite file is missing, the import of the journal reports it.
     if (wroteOurFile || files.some(({ name, path }) => known.get(name) === basename(path))) return true
     const claimed = await serversBelongTo(journal.identity, options)
     // If no database server records which app it belongs to, check whether the journal of version 0.1.0 contains this app's

@@ -47,8 +47,9 @@ export class PostgresBatch implements Batch {
   }
 
   /**
-   * Returns true if the batch is stuck waiting for the server. A pending savepoint counts as a stall, because it is not
-   * a command's statement and the server responds to it before running the statements that follow.
+   * Returns true if the batch is held up by the database server itself, and not by a command's statement. An unanswered
+   * SAVEPOINT shows this, because it is not a command's statement and the server responds to it before running the
+   * statements that follow.
    */
   async stalled(ms: number): Promise<boolean> {
     return this.#isSavepointPending || this.#failures.stalled(ms)

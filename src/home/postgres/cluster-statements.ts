@@ -160,17 +160,17 @@ export const leave = (name: string, incarnation: string): PipelineStatement =>
   query('delete from headrace.headrace_node where name = $1 and life = $2 returning 1', name, incarnation)
 
 /**
- * An owner's name lists the database servers on which the most recent takeovers of home happened. This is the maximum
- * length of that list.
+ * The name under which an owner opens home includes a list of the database servers on which the most recent takeovers
+ * of home happened. This is the maximum length of that list.
  */
 const takeoversMax = 4
 
 /**
  * Builds the unique name under which a new owner opens home. The name also records two facts:
- * - The previous ownership term, if its owner closed home cleanly. In that case, no batch that a node saw during that
- *   term has been lost.
- * - The most recent database servers, each with the lowest batch number at which a takeover happened on that server
- *   (see `lost-batch-detector.ts`).
+ * - The id of the previous ownership term (period of ownership), if its owner closed home cleanly. In that case, no
+ *   batch that a node saw during that term has been lost.
+ * - The database servers that most recently hosted home, each with the lowest batch number at which a takeover happened
+ *   on that server (see `lost-batch-detector.ts`).
  */
 export function nextOwnerName({ ownership: before, server, batch }: ClusterState, name: string): string {
   const earlier = takeoversOf(before)
@@ -216,8 +216,8 @@ export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | nul
     )
   const seen = { server: String(home['server']), term: termOf(home), batch: Number(home['batch']) }
   const continues = since?.server === seen.server && [seen.term, String(home['owner']).split(' ')[1]].includes(since.term)
-  // Invalidate the whole cache. Either a server or an owner has failed and batches that the cache saw may be lost, or so many
-  // batches have passed that their invalidations are no longer stored.
+  // Invalidate the whole cache, for one of two reasons. A database server or an owner has failed, so batches that the cache saw
+  // may be lost. Or so many batches have committed since the last check that their invalidations are no longer stored.
   if (!continues || seen.batch < since.batch || seen.batch - since.batch > invalidationSlots) return { seen, keys: null }
   const lists = rows.flatMap(({ keys }) => (keys === null ? [] : [JSON.parse(String(keys)) as string[] | null]))
   return { seen, keys: lists.includes(null) ? null : (lists as string[][]).flat() }

@@ -94,8 +94,8 @@ export async function sharePostgresHome(
 }
 
 /**
- * Records that the cache was told to clear itself, by a result of `invalidatedSince`. Afterwards the cache has no data
- * that was written to the home in the field `of`, up to batch `upTo`.
+ * Records that a result of `invalidatedSince` told the query cache to clear itself. The cleared cache holds no data
+ * from the batches up to number `upTo` of the home that the field `of` refers to.
  */
 interface CacheFlush {
   readonly by: ObservedBatch
@@ -196,7 +196,8 @@ class PostgresCluster implements SharedHome {
       })
       return this.#home
     } catch (error) {
-      // Release the owner lock. Errors can be ignored, because a lost session has also lost its lock.
+      // Release the advisory lock that shows other nodes that the owner is alive. Errors can be ignored, because a lost session
+      // has also lost its lock.
       await this.#acquireOwnerLock(null).catch(() => undefined)
       // 'row-locked' means that home's row is locked, either by the current owner or by another node that is taking over.
       throw HeadraceError.is(error) && error.code === 'row-locked' ? new HeadraceError('home-taken', undefined, { cause: error }) : error
@@ -233,8 +234,8 @@ class PostgresCluster implements SharedHome {
   }
 
   async invalidatedSince(since: ObservedBatch | null): Promise<Invalidations> {
-    // An earlier result may have told the caller to flush its cache. If the caller now passes the batch from that result as
-    // `since`, it has carried out the flush.
+    // An earlier call may have told the caller to clear its cache. If `since` is the batch that this earlier call returned, the
+    // caller has cleared the cache.
     if (since !== null && since === this.#pendingFlush?.by) this.#completedFlush = this.#pendingFlush
     const home = this.#home
     const last = home?.batch ?? 0
@@ -321,7 +322,7 @@ class PostgresCluster implements SharedHome {
     }
   }
 
-  /** Replaces the heartbeat session, and acquires the owner lock again in the new session. */
+  /** Replaces the database session that sends heartbeats, and acquires the owner's advisory lock again in the new session. */
   async #renew(): Promise<void> {
     if (this.#connection.lost?.code === 'engine-timeout' && this.#connection !== this.#timedOutConnection) {
       this.#timedOutConnection = this.#connection
@@ -358,10 +359,11 @@ function refuseChanged(
   self: Pick<Takeover, 'node' | 'owner'>,
 ): void {
   if (row === undefined && ownership === null) return
-  // This node's own takeover has already committed, but the response was lost.
+  // This node's own takeover of home has already committed, but the database's response to that commit was lost.
   if (row?.['owner'] === self.owner) return
   const heartbeatCount = nodes.find(({ name }) => name === ownership?.node)?.beat
-  // Ignore new heartbeats from a node that has closed home or is unable to serve it. Such a node continues to send heartbeats.
+  // If the owner's node has closed home or is unable to serve it, its new heartbeats do not prevent the takeover. Such a node
+  // continues to send heartbeats.
   const free = ownership?.node === self.node || ownership?.closed === true || (heartbeat !== undefined && !sql.nodeInfoIn(heartbeat).fit)
   const same =
     row?.['owner'] === ownership?.owner &&

@@ -13,8 +13,8 @@ export type Counts = {
 }
 
 /**
- * Runs a separate commit that stores the rotation state of the outcome tables, which `make` returns. Nothing else
- * writes to home while `make` runs.
+ * Runs a separate commit that stores the result of `make`: the new state of the outcome tables, which are used in
+ * rotation. Nothing else writes to home while `make` runs.
  */
 export type WriteRotation = (make: (changes: CommitChanges) => Promise<TableRotation> | TableRotation) => Promise<void>
 

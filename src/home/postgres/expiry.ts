@@ -31,8 +31,8 @@ import { outcomeCountOf, withTruncated, expiredTable, rotateIfDue, type TableRot
 /** The number of dead letters that are read in one query, and whose outcomes are copied in one commit. */
 const deadLettersPerStep = 500
 /**
- * How long an expired outcome table is still reported as locked by another session after the last attempt to truncate
- * it, in milliseconds. A command queue in front of the app may pause the attempts.
+ * If another session's lock prevents truncating an expired outcome table, the problem is still reported for this long
+ * after the last attempt, in milliseconds. A command queue in front of the app may pause the attempts.
  */
 const blockedMsMax = 10_000
 const truncateMsMax = 120_000
@@ -137,7 +137,10 @@ export class OutcomeExpiry {
     }
   }
 
-  /** Returns the outcomes of the given dead letters that are stored in `table` and in no newer table. */
+  /**
+   * Returns the outcomes of the given dead letters. An outcome is included only if it is stored in the outcome table
+   * `table`, and no newer outcome table has its id.
+   */
   async #outcomesIn(table: number, deadLetters: readonly Pick<StoredOutcome, 'id' | 'position'>[]): Promise<StoredOutcome[]> {
     const { outcomes, read } = this.#dependencies
     const ids = deadLetters.map(({ id }) => id)
@@ -206,7 +209,8 @@ export class OutcomeExpiry {
     if (!HeadraceError.is(failure)) throw failure
     if (lockErrorCodes.has(failure.code)) return false
     if (failure.details?.['sqlState'] !== '22012') throw timeoutAsUnavailable(failure)
-    // The state in home differs from this owner's state. Run an empty commit, so that the fence check throws the specific reason.
+    // The state of the outcome tables in home differs from this owner's copy. Run an empty commit, so that the commit's check
+    // that this node still owns home throws the specific reason.
     await write(() => writer.row.rotation)
     throw new HeadraceError('engine-unavailable', failure.message, { cause: failure })
   }

@@ -164,8 +164,8 @@ export class FencedWriter {
         const isClosed = this.#failure?.code === 'stopping'
         if (unknown && isClosed) throw commitUnknownError(participant.name, 'before home was closed', cause)
         this.throwIfFailed()
-        // Nothing was committed. The fence statement refuses a commit by dividing by zero, but the app's SQL may have caused the
-        // same error. So report the server as unavailable and blame no command.
+        // Nothing was committed. The statement that fences off outdated owners refuses a commit by raising a division-by-zero
+        // error, but the app's SQL may have raised the same error. So report the server as unavailable and blame no command.
         if (!unknown) throw unavailableError(error)
         if (performance.now() - startedAt > resolveMsMax)
           throw this.fail(commitUnknownError(participant.name, `within ${resolveMsMax} ms`, cause))

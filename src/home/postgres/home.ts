@@ -58,8 +58,8 @@ import * as sql from './statements.ts'
 import { outcomeCountOf } from './table-rotation.ts'
 
 /**
- * The interval at which the owner checks for a completed segment of an outcome table whose id fingerprints (hashes of
- * the command ids) are not saved yet, in milliseconds.
+ * How often the owner looks for id fingerprints (hashes of command ids) to save, in milliseconds. Fingerprints are
+ * saved for each completed segment (group of consecutive outcomes) of an outcome table.
  */
 const pagesEveryMs = 1_000
 
@@ -427,7 +427,10 @@ export class PostgresHome implements Home {
     })
   }
 
-  /** Replaces the stored commands at the given positions with the results of `changed`, and parks them. */
+  /**
+   * Replaces each stored command at the given positions with the version that the callback `changed` returns for it,
+   * and parks that version.
+   */
   #updateCommands(positions: readonly number[], changed: (entry: Entry) => Entry, rowChange: Partial<sql.HomeRow> = {}): Promise<void> {
     return this.#write(async (changes) => {
       const [rows] = await this.#read(sql.commandsAt(positions))

@@ -46,8 +46,8 @@ export async function writePages(dependencies: PageDependencies): Promise<void> 
 async function writeChain(dependencies: PageDependencies, segment: Segment): Promise<void> {
   const { identity, outcomes, writer, lifetime, write } = dependencies
   const cycle = cycleName(identity, writer.row.rotation, segment.table)
-  // The table that holds these outcomes may expire at any time, so check before each step that their id fingerprints still need
-  // to be saved.
+  // The table that holds these outcomes may expire at any time. So before each step, check that the hashes (fingerprints) of
+  // their command ids still need to be saved.
   const isWanted = (): boolean => outcomes.has(segment) && needsPages(writer.row.rotation, segment.table, segment.segment)
   for (let next = 0; next < shardCount; await pause(pagePauseMs, lifetime.signal)) {
     const shard = next

@@ -87,8 +87,9 @@ export function locatorReader(source: LocatorSource): ReadLocators {
   }
 
   /**
-   * Loads the id fingerprints (hashes) of one segment of an outcome table from the pages in which they were saved.
-   * Returns the first shard of the in-memory index that the valid pages do not cover.
+   * Loads the fingerprints (hashes) of the command ids in one segment (section) of an outcome table, from the rows
+   * (pages) in which they were saved. The pages cover the shards of the in-memory index in order. Returns the number of
+   * the first shard that no valid page covers.
    */
   async function fromPages(segment: Segment, isWanted: () => boolean, onFingerprint: sql.OnFingerprint): Promise<number> {
     const { rotation } = writer.row

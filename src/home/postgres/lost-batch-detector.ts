@@ -38,8 +38,9 @@ export class LostBatchDetector {
   }
 
   /**
-   * Starts a check for lost batches, and returns a callback for the cluster state that home reports. Call this before
-   * querying home, because the response must include every batch that is known at this point.
+   * Starts a check of whether home has lost committed batches. Returns a callback that completes the check when it is
+   * given the cluster state from home. Call this before querying that state, because the response must include every
+   * batch that this node knows of at this point.
    */
   beginCheck(): (state: ClusterState) => void {
     const [known, reportCount, requestedAt] = [this.#known, this.#reportCount, Date.now()]
@@ -52,8 +53,8 @@ export class LostBatchDetector {
       const latest = this.#known
       const isLost = known !== null && found < known.batch
       if (isLost) this.#reportLoss(found, latest ?? known)
-      // If this node has committed a newer batch since it queried home, keep that batch as the last known batch. The batch may
-      // exist only on the database server from before a failover, and home's next response shows whether home has it.
+      // If this node has committed a newer batch since it queried home, keep remembering that batch instead of the older one that
+      // home reported. A database failover may have lost the newer batch, and home's next response will show whether it did.
       if (isLost || latest === null || batch >= latest.batch) this.#setKnown({ server, batch, takenOn })
       this.#addSample(batch, requestedAt)
     }
@@ -67,8 +68,8 @@ export class LostBatchDetector {
     const all = takeoversOf(ownership)
     const knownIndex = all.findIndex((each) => each.server === known.takenOn)
     const later = knownIndex >= 0 ? all.slice(0, knownIndex) : all.filter((each) => each.server === server)
-    // Ignore ownership takeovers on database servers that this node has already seen, because these takeovers may have happened
-    // before the last batch that this node knows about.
+    // Ignore a takeover of home if it happened on a database server that this node has already seen. Such a takeover may be older
+    // than the last batch that this node knows about.
     const since = later.filter((each) => each.server !== known.server && each.server !== this.#previousServer)
     return Math.min(batch, ...since.map((each) => each.batch))
   }

@@ -79,14 +79,18 @@ select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[
     list(locators),
   )
 
-/** A callback that receives a fingerprint as its 8 highest bits and its 32 lowest bits, as `BulkLoad.add` expects. */
+/**
+ * A callback that receives a fingerprint (a 40-bit hash of a command id) as its 8 highest bits and its 32 lowest bits,
+ * as `BulkLoad.add` expects.
+ */
 export type OnFingerprint = (high: number, low: number) => void
 
 const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 
 /**
- * Reads the next index keys (locators) of an outcome table from the index alone, as a hex string with 8 bytes per
- * locator. Also returns the owner of home, as recorded on the same server.
+ * Reads the next page of keys (locators) from the database index of an outcome table, without reading the table itself.
+ * The keys are returned as a hex string with 8 bytes per key. Also returns the owner of home, as recorded on the same
+ * server.
  */
 export const locatorsAfter = (table: number, after: number, limit: number): PipelineStatement =>
   uncachedQuery(
@@ -140,9 +144,9 @@ left join ${pages} on outcome_table = $1 and segment = $2 and part = $3 where on
   )
 
 /**
- * Decodes a stored page of id fingerprints (hashes), as selected by `pageAt`. Returns the shard of the fingerprint
- * index at which the next page begins. Returns null if the page is missing, is corrupt, or belongs to another rotation
- * cycle of its outcome table.
+ * Decodes a stored page of command id fingerprints (hashes), as selected by `pageAt`. Returns the shard of the
+ * fingerprint index at which the next page begins. Returns null if the page is missing, is corrupt, or was written for
+ * a different use of its outcome table (these tables are reused in rotation).
  */
 export function decodePage(key: PageKey, { next, crc, fingerprints }: Row, onFingerprint: OnFingerprint): number | null {
   if (typeof fingerprints !== 'string' || Number(crc) !== crcOf(key, Number(next), fingerprints)) return null

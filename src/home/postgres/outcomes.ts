@@ -21,9 +21,9 @@ import { tablesInUse, lastSegment, needsPages, type TableRotation, withOutcomes 
 const probesMax = 2_048
 
 /**
- * The number of passes in which a new owner loads the fingerprints (short hashes) of the stored command ids. After each
- * pass, lookups no longer query the loaded segments of the outcome tables for every id. Each pass rebuilds the whole
- * in-memory index.
+ * The number of passes in which a new owner loads the fingerprints (short hashes) of the stored command ids into its
+ * in-memory index. Until a segment (section) of an outcome table is loaded, every id lookup must query that segment.
+ * Each pass rebuilds the whole index.
  */
 const loadPasses = 2
 
@@ -59,8 +59,8 @@ export class PostgresOutcomes {
   readonly #segments: Segment[]
   #dropped = 0
   /**
-   * The segments of the outcome tables that the in-memory id index numbers from `#unreadFrom` up to `#unreadUntil` are
-   * not loaded yet, so the index may lack their ids.
+   * The in-memory index of command ids numbers the segments (parts) of the outcome tables. The segments from
+   * `#unreadFrom` up to `#unreadUntil` are not loaded yet, so the index may lack their ids.
    */
   #unreadFrom = 0
   readonly #unreadUntil: number
@@ -80,8 +80,8 @@ export class PostgresOutcomes {
   }
 
   /**
-   * Loads the fingerprints of the outcomes that existed when home was opened. `yieldToLoop` is called between steps so
-   * that other work can run.
+   * Loads the hashes of the command ids whose outcomes existed when home was opened. `yieldToLoop` is called between
+   * steps so that other work can run.
    */
   async load(read: ReadLocators, yieldToLoop: () => Promise<void>): Promise<void> {
     const perPass = Math.ceil(this.#unreadUntil / loadPasses)
@@ -99,9 +99,9 @@ export class PostgresOutcomes {
   }
 
   /**
-   * Returns the oldest segment of an outcome table whose id fingerprints (hashes) still need to be saved as pages,
-   * according to `rotation`. Returns null if there is no such segment, or if the stored fingerprints are not fully
-   * loaded yet.
+   * Returns the oldest segment (part) of an outcome table for which the hashes of the command ids still need to be
+   * saved for the next owner, according to the tables' state in `rotation`. Returns null if there is no such segment,
+   * or if the hashes of the existing outcomes are not fully loaded yet.
    */
   nextWithoutPages(rotation: TableRotation): Segment | null {
     if (this.#unreadFrom < this.#unreadUntil) return null
@@ -178,7 +178,7 @@ export class PostgresOutcomes {
     })
   }
 
-  /** Removes the oldest outcome table from the lookups after it has expired. */
+  /** Stops searching the oldest outcome table for command ids, after that table has expired. */
   drop(table: number): void {
     this.#drops += 1
     this.#version1Tables = this.#version1Tables.filter((each) => each !== table)
@@ -192,9 +192,9 @@ export class PostgresOutcomes {
   }
 
   /**
-   * Yields the statements that look up the outcomes of the ids, one pipelined message to the server at a time. Messages
-   * are built lazily, because the remaining ids need fewer lookups once more id fingerprints (short hashes) have been
-   * loaded into memory.
+   * Yields the statements that look up the outcomes of the ids, in groups that are each sent to the server as one
+   * pipelined message. The groups are built lazily, because the in-memory index of id hashes may still be loading. The
+   * more of that index is loaded, the fewer lookups the remaining ids need.
    */
   *#messages(ids: readonly string[]): Generator<{ readonly table: number; readonly part: PipelineStatement }[]> {
     let message = ids.length === 0 ? [] : this.#version1Tables.map((table) => ({ table, part: sql.outcomesById(table, ids) }))

@@ -179,15 +179,15 @@ async function takeOver(
     }
     const lastAttempted =
       homeRow.tried === null ? [] : sql.entriesIn((await branch.query([sql.commandsAt([homeRow.tried])]))[0]?.rows ?? [])
-    // The claim (an ownership record) prevents a SQLite home from using this database. Inserting the claim fails if a SQLite home
-    // already uses the database.
+    // The claim is a row that records which home this database belongs to. It prevents a SQLite home from using this database.
+    // Inserting the claim fails if a SQLite home already uses the database.
     const claim = decisionPart({ gid: claimGidOf(app), verdict: 'abort', participants: [deploymentOf(identity)], decidedAt: Date.now() })
     const secret = randomBytes(32).toString('base64url')
     crashPoint('take.before-commit')
     await branch.commitWith(
       row === undefined
         ? [claim, sql.insertHome(app, identity, secret, node, homeRow, queueNow)]
-        : // Acquire the advisory lock that marks this session with the previous epoch, so that the next owner terminates this session if it is left behind.
+        : // Mark this session with the previous epoch by acquiring that epoch's advisory lock. If this takeover is abandoned and the session stays open, the next owner then finds and terminates the session.
           [holdEpochLock(lock, homeRow.epoch - 1), sql.takeOverHome(node, homeRow, queueNow)],
     )
     crashPoint('take.after-commit')

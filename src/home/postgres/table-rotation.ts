@@ -16,8 +16,8 @@ import { firstLocatedTable, outcomeTables } from '../../databases/postgres/syste
 
 /**
  * A segment (a group of consecutive outcomes in an outcome table) is complete when it has `segmentOutcomesMin` outcomes
- * or `segmentShare` of all outcomes, whichever is more. This limits the number of segments, because each id lookup by a
- * new owner must query every segment whose ids are not yet indexed in memory.
+ * or the fraction `segmentShare` of all outcomes, whichever is more. This keeps the number of segments small. Until a
+ * new owner has indexed a segment's ids in memory, every id lookup must query that segment.
  */
 const segmentOutcomesMin = 2 ** 20
 const segmentShare = 1 / 32
@@ -104,8 +104,8 @@ export const hasPages = ({ tables }: TableRotation, table: number, segment: numb
   segment < (tables[table] as TableState).paged
 
 /**
- * Returns true if this segment of an outcome table receives no more outcomes, and is the table's next segment whose id
- * fingerprints (hashes of the command ids) must be saved.
+ * Returns true if this segment (a part of an outcome table) is no longer written to, and is next in line to have the
+ * hashes of its command ids saved.
  */
 export function needsPages({ current, tables }: TableRotation, table: number, segment: number): boolean {
   const { segments, paged } = tables[table] as TableState

@@ -38,7 +38,8 @@ export class BatchNotes {
 
   rowOf(noted: NotedBatch): Decision {
     const { batch, at, gid, epoch } = noted
-    // Rows are listed in the order of `decidedAt`. That field holds the batch number, because the wall clock can go backwards.
+    // The table of decisions, which stores these rows, is listed in the order of `decidedAt`. So put the batch number into that
+    // field instead of a time, because the wall clock can go backwards.
     return {
       gid: this.nameOf(noted),
       verdict: 'abort',
@@ -47,7 +48,10 @@ export class BatchNotes {
     }
   }
 
-  /** Reads the first `pageMax` of these stored batch records, starting with the lowest batch number. */
+  /**
+   * Reads up to `pageMax` of the rows in which home records the batches that wrote to this database server, starting
+   * with the lowest batch number.
+   */
   async readFrom(log: Pick<DecisionLog, 'decisions'>): Promise<NotedBatch[]> {
     const rows = await log.decisions(this.#prefix, pageMax)
     return rows.map(({ participants: [gid = '', at, epoch], decidedAt }) => ({

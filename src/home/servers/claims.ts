@@ -20,7 +20,7 @@ export async function serversBelongTo(identity: string, options: HomeOptions): P
     const owners = await ownersOf(server, options, deadline)
     if (owners.get(claimGidOf(options.app)) === deployment) return true
     if (owners.has(claimGidOf(options.app))) result = false
-    // This home is recorded as the owner of the database, under an earlier name of the app.
+    // The database is recorded as belonging to this home, but under an earlier name of the app.
     else if ([...owners.values()].includes(deployment)) return true
   }
   return result

@@ -39,23 +39,24 @@ export interface LossDetectorDependencies {
 type Server = Participant & Required<Pick<Participant, 'marked' | 'exchange'>>
 
 /**
- * The result of checking whether a server still has the batches that home has recorded for it, for one page of those
- * records. Each list starts with its oldest batch.
+ * The result of comparing one page of home's batch records with a database server, to check whether the server still
+ * has those batches. Each list of batches starts with the oldest.
  */
 interface Comparison {
   readonly marked: ReadonlySet<string>
   /**
-   * The server's watermarks, each saying that every batch up to a number is on the server or was reported as lost. The
-   * last watermark is the valid one. There are several only if an update of the watermark was interrupted.
+   * The watermark rows on this database server. Each says that every batch up to a given number is either on the server
+   * or was reported as lost. Only the last row is valid. There are several only if an update of the watermark was
+   * interrupted.
    */
   readonly watermarks: readonly NotedBatch[]
   /**
-   * The batches after the watermark, the last batch that is already accounted for: `present` lists the batches that
-   * have a commit marker on the server, and `lost` the batches that have none.
+   * The batches that have not been checked for loss yet (those after the server's watermark). `present` lists the
+   * batches that have a commit marker on the server, and `lost` the batches that have none.
    */
   readonly present: readonly NotedBatch[]
   readonly lost: readonly NotedBatch[]
-  /** The first batch that is prepared but not yet committed, and all later batches. */
+  /** The first batch that is prepared on the database server but not yet committed there, and all later batches. */
   readonly open: readonly NotedBatch[]
 }
 
@@ -107,8 +108,8 @@ export class ServerLossDetector {
   }
 
   /**
-   * Returns the row that home must commit with a batch that has a branch on this server, so that a loss of the batch on
-   * the server can be detected.
+   * Returns a row that records that a batch wrote to this database server. Home must commit the row with that batch, so
+   * that it can be detected if the server loses the batch.
    */
   noteOf({ gid, decidedAt }: Decision, batch: number): Decision {
     return this.#notes.rowOf({ batch, at: decidedAt, gid, epoch: this.#dependencies.epoch })
@@ -134,8 +135,9 @@ export class ServerLossDetector {
         if (mustWait) gids.clear()
         await this.#advanceWatermark(found, gids)
         const covered = notes.slice(0, notes.length - found.open.length).slice(0, -1)
-        // Home has a note for each batch that wrote to this server. If there is more than one page of notes, delete notes even if
-        // their commit markers on the server cannot be deleted. The abandoned markers only take up space.
+        // Home stores a record (note) of each batch that wrote to this database server. If there are more notes than one read
+        // returns, delete notes even if their commit markers on the server cannot be deleted. The abandoned markers only take up
+        // space.
         const done = covered.filter(({ gid }) => !isLast || gids.has(gid) || !found.marked.has(gid))
         if (done.length > 0) await home.forget(done.map((note) => this.#notes.nameOf(note)))
         if (mustWait) throw this.#notComparedError()
@@ -146,8 +148,8 @@ export class ServerLossDetector {
   }
 
   /**
-   * Returns the commit markers that have no decision in home. Recovery cannot find these markers, because it finds
-   * markers through their decisions, which are deleted first.
+   * Returns the commit markers that have no decision in home. Recovery cannot find these markers, because it finds a
+   * marker through its decision, and decisions are deleted before their markers.
    */
   async #orphans({ marked }: Comparison): Promise<string[]> {
     const orphans: string[] = []
@@ -249,9 +251,9 @@ export class ServerLossDetector {
 }
 
 /**
- * Prevents a participant from deleting the commit markers of batches that home records as having written to that
- * participant. For programs that write to home while no owner is running. Without these markers, the next start would
- * report the batches as lost.
+ * Keeps a participant from deleting the commit marker of a batch while home still records that the batch wrote to this
+ * participant. Without the marker, the next start would report the batch as lost. This function is for programs that
+ * write to home while no owner is running.
  */
 export function protectNotedMarkers(participant: Participant, deployment: string, home: DecisionLog): void {
   const forget = participant.forget.bind(participant)

@@ -40,7 +40,7 @@ export const claimsMax = 1_000
 export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
 
 /**
- * The name of the row that stores the value that the app's option `outcomesMax` had when the journal file of an earlier
+ * The name of the row that records the app's option `outcomesMax`, as it was when the journal file of an earlier
  * release was imported into home.
  */
 export const outcomesMaxNote = 'journal_outcomes_max'

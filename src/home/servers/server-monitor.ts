@@ -46,7 +46,8 @@ export class ServerMonitor implements ServerHealth {
     this.#cause = null
     this.mustWrite = true
     const shouldRetry = (error: unknown): boolean => {
-      // A permanent error also shows that the server responds. The next batch gets the same error and handles it.
+      // Stop probing after a permanent error, because such an error also shows that the database server responds. The next batch
+      // gets the same error and handles it.
       if (!isRetryable(error) || error.code === 'epoch-outdated') return false
       this.#cause = error
       first.resolve()
@@ -78,7 +79,8 @@ export class ServerMonitor implements ServerHealth {
       await this.probeOnce(mustWrite)
     } catch (error) {
       this.mustWrite ||= mustWrite
-      // Ignore a probe that fails at the server's connection limit while batches still succeed on their existing connections.
+      // Ignore a health probe that fails because the server has reached its connection limit, as long as batches still succeed on
+      // their existing connections.
       if (this.#suspect !== null || !isOutOfConnections(error) || hasRecentWrite?.() !== true) throw error
     }
   }

@@ -319,8 +319,8 @@ class TwoPhaseBatch implements Batch {
   }
 
   async releaseSavepoint(): Promise<void> {
-    // Check the database servers for failed statements first, because a failure to release the savepoint must leave it open on
-    // all databases.
+    // Check the database servers for failed statements before releasing the savepoint anywhere. If the release fails, the
+    // savepoint must still be open on all databases.
     await this.#global.check()
     await this.#inner.releaseSavepoint()
     await this.#failures.trackInternal(this.#global.releaseSavepoint())

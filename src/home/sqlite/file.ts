@@ -41,7 +41,7 @@ const walSizeLimitBytes = 64 * 1024 ** 2
  * commit waits until the file system has freed the space.
  */
 const walShrinkBytesMax = 16 * 1024 ** 2
-/** The numbers of rows per INSERT statement. Rows that do not fill a statement use the next smaller size. */
+/** The allowed sizes of a multi-row INSERT statement, in rows. Leftover rows that do not fill a statement use the next smaller size. */
 const insertSizes = [32, 8, 1]
 
 export class AppFile {
@@ -228,9 +228,10 @@ export class AppFile {
   }
 
   /**
-   * Runs before each transaction, and checkpoints the WAL if it has reached its size limit. Once all commits are in the
-   * main file, this fact is recorded in the file marker (Headrace's status row in the file), even if another process
-   * ran the checkpoint. The next commit may then restart the WAL (file-marker.ts).
+   * Runs before each transaction, and checkpoints the WAL if it has reached its size limit. Once all commits have been
+   * copied to the main database file, this fact is recorded in Headrace's status row in that file (the file marker),
+   * even if another process ran the checkpoint. The next commit may then overwrite the WAL from its beginning
+   * (file-marker.ts).
    */
   #checkpointIfDue(): void {
     const pages = this.#runCheckpoint('noop')

@@ -189,8 +189,9 @@ export class SqliteHome implements DecidingHome {
     if (pages.isTailOverdue(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.flushTail())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
-    // Continue until some outcomes are deleted, because returning 0 tells the caller that nothing has expired. Rows that hold
-    // only outcomes of dead letters free no space: these outcomes are written again as new entries, which a later call handles.
+    // Continue until some outcomes are deleted, because returning 0 tells the caller that nothing has expired. Deleting a row
+    // frees no space if it holds only outcomes of dead letters, because those outcomes must be kept. They are appended again as
+    // new rows, which a later call handles.
     while ((this.#commits.read(due)?.last ?? Infinity) <= end) {
       const dropped = await this.#commits.write(() => this.#records.dropSome(due(), this.#commits.openMs))
       if (dropped > 0) return dropped

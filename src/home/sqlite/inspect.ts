@@ -73,7 +73,10 @@ export interface HomeSummary {
   readonly isUsed: boolean
   /** The names of the app's other databases at the last start of this home. */
   readonly databases: readonly string[]
-  /** The ownership records (claims) of the apps that have started on this home, one per app name. */
+  /**
+   * The names of the claims (rows that record which home a database belongs to) of the apps that have started on this
+   * home, one per app name.
+   */
   readonly claims: readonly string[]
   /** The app's `outcomesMax` from the time when home imported the app's journal. Null if no journal was imported. */
   readonly firstOutcomesMax: number | null

@@ -59,9 +59,9 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
     reader = openToRead(path)
     refuseCoordinatorFile(name, path, reader)
     const marker = readMarker(reader, path)
-    // Read the last batch number of the main database file (without its WAL) after the file marker, which records the last batch
-    // including the WAL. A node may be writing, but the main file's batch number only increases, so this order causes no false
-    // alarm.
+    // First read the batch numbers that the database records with its WAL applied (the file marker above), and only then the last
+    // batch number of the main file alone. A node may be writing, but the main file's number only increases, so in this order the
+    // file is never mistaken for an old copy.
     const fileBatch = batchWithoutWal(path)
     if (marker !== null && fileBatch !== null && fileBatch < marker.moved)
       refuse(

@@ -17,7 +17,7 @@ export function openFileReader({ name, path }: FileOptions): FileReader {
   const database = openDatabase(name, path, { synchronous: 'normal', readOnly: true, cacheKiB, busyTimeoutMs: 0 })
   const methods = new DatabaseMethods(name, database, { readOnly: true })
   return {
-    // A reader is never blocked by writers, except briefly while the WAL is being opened or closed.
+    // A read-only SQLite connection is never blocked by writers, except briefly while the WAL is being opened or closed.
     database: readHandle((method) => retryWhileLocked(name, () => methods.run(method))),
     close: () => database.close(),
   }

@@ -33,7 +33,7 @@ import { lacksSteps, runSqliteSteps } from '../../connections/sqlite/migration-s
 
 /** With fewer free bytes than this on the disk, SQLite may be unable to create the index of a WAL. */
 const freeBytesMin = 256 * 1024
-/** Each start raises the epoch by at least this amount, and by less than twice this amount. */
+/** Each start of the node raises home's epoch by at least this amount, and by less than twice this amount. */
 const epochStep = 2 ** 16
 
 export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs' | 'queue' | 'stopping'> {
@@ -44,12 +44,12 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
   /** The other SQLite files of the app. */
   readonly others: readonly FileOptions[]
   /**
-   * The names of the app's databases on servers, or null if the files are a backup copy that is opened only to apply
-   * its redo (backup/backup.ts).
+   * The names of the app's databases on servers, or null if the SQLite files are a backup copy that is opened only to
+   * apply its redo (backup/backup.ts).
    *
-   * A copy keeps the database locations that home has stored, continues with batch numbers that differ from the
-   * original's, and looks up no ids. Its tables are not migrated, so that the copy can be used to return to an earlier
-   * release.
+   * Opening a copy does not change the database locations that home has stored. The copy continues with batch numbers
+   * that differ from the original's, and no command ids are looked up in it. Its tables are not migrated, so that the
+   * copy can be used to return to an earlier release.
    */
   readonly servers: readonly string[] | null
 }
@@ -178,9 +178,9 @@ async function takeOver(home: AppFile, options: SqliteHomeOptions, loaded: Recor
 }
 
 /**
- * Raises the epoch by a random amount. A copy of home and its original start from the same epoch, and must not write to
- * a server under the same new epoch. Two starts always raise the epoch more than one start does, so a copy that has
- * missed at least two starts is always refused.
+ * Raises the epoch by a random amount. A copy of home starts from the same epoch as the original, and the two must not
+ * write to a database server under the same new epoch. Two startups always raise the epoch more than one startup does,
+ * so a copy that has missed at least two startups of the original is always refused.
  */
 function nextEpoch(epoch: number): number {
   return epoch + epochStep + randomInt(epochStep)
@@ -206,8 +206,8 @@ async function applyMissingRedo(secondary: SecondaryFile, { redo }: Records): Pr
 }
 
 /**
- * Writes home's current epoch and batch into a file's marker, and creates the marker if necessary. The file must
- * already have all of its redo.
+ * Writes home's current epoch and batch into a SQLite file's marker (the row that records the file's home and last
+ * batch), and creates that row if necessary. All of the file's redo must already have been applied.
  */
 async function claim(file: AppFile, { home, epoch, batch }: FileMarker): Promise<void> {
   await file.write(() => {
@@ -220,7 +220,7 @@ async function claim(file: AppFile, { home, epoch, batch }: FileMarker): Promise
   })
 }
 
-/** Syncs every file other than home to disk. Home then relies on these files, and deletes their redo. */
+/** Syncs every SQLite file other than home to disk. Home then no longer needs their redo, and deletes it. */
 async function dropRedo(home: AppFile, secondaries: ReadonlyMap<string, SecondaryFile>, { redo }: Records): Promise<void> {
   const batches = new Map<string, number>()
   for (const { file } of secondaries.values()) if (file.checkpoint()) batches.set(file.name, (file.marker as FileMarker).batch)
@@ -261,8 +261,8 @@ function refuseMismatchedFile({ name, path, marker }: AppFile, home: FileMarker 
 }
 
 /**
- * Refuses a file that the first release wrote if the journal from the same folder is missing. A new home would not know
- * the ids of the commands that were already applied to the file.
+ * Refuses a SQLite file that Headrace's first release wrote, if that release's state file (the journal) is missing from
+ * the same folder. A new home would not know the ids of the commands that were already applied to the file.
  */
 function refuseWithoutJournal(file: AppFile, dataDir: string | undefined): void {
   const { name, path } = file

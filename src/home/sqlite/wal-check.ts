@@ -21,7 +21,7 @@ export interface WalReport {
    * damage that affects a commit.
    */
   readonly badFrame: number | null
-  /** The number of commits in the current WAL at or after the first invalid frame. */
+  /** The number of commits that the current WAL contains from its first invalid frame onwards. */
   readonly commitsAfter: number
 }
 
@@ -84,8 +84,8 @@ function examine(file: number, header: Buffer, size: number, signature: string):
   let goodFrames = 0
   let badFrame: number | null = null
   let commitsAfter = 0
-  // The commit that contains the invalid WAL frame is always included in `commitsAfter`. Later commits are included only if
-  // Headrace wrote them, and not another program.
+  // Count the commits from the first invalid WAL frame onwards. The commit that contains that frame always counts. A later commit
+  // counts only if Headrace wrote it, and not another program.
   let hasSignature = true
   for (let index = 0; headerBytes + (index + 1) * frameBytes <= size; index++) {
     readSync(file, frame, 0, frameBytes, headerBytes + index * frameBytes)

@@ -1,13 +1,13 @@
 /**
  * Batches lock calls for etcd. All calls for a key that arrive while a transaction is in flight share the next
- * transaction. A *lane* holds the pending calls of one key.
+ * transaction, which is called a *round*. A *lane* holds the pending calls of one key.
  *
  *   waiting ──> in a round ──> resolved, or failed with its round
- *      └─ postponed ─┘ if the call must queue and this client is not listening
+ *      └─ postponed ─┘ if the call must wait for the lock, and this client is not listening for notifications
  *
  * Invariants:
- * - No round waits for the client's inbox (see `notifications.ts`) to open, or fails because it cannot be opened.
- *   Holders need no inbox.
+ * - No round waits for the client's inbox (the etcd watch that delivers lock notifications, see `notifications.ts`) to
+ *   open, or fails because it cannot be opened. Lock holders need no inbox.
  * - A postponed call stays ahead of the calls that arrived after it.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
@@ -33,9 +33,9 @@ interface Call {
   readonly work: BatchedWork
   readonly done: Deferred<StateChange>
   /**
-   * The state of the client's inbox (the etcd key through which it is notified), as seen by this call. The call may
-   * queue for the lock even if the inbox is lost after it has opened, because that loss makes all waiters repeat their
-   * requests.
+   * The state of the client's inbox (the etcd key through which it is notified), as seen by this call. Once the inbox
+   * has opened, the call may queue for the lock. This is safe even if the inbox is lost later, because all waiters then
+   * repeat their requests.
    */
   inboxState: 'unasked' | 'asked' | 'opened' | 'failed'
 }
@@ -55,7 +55,10 @@ export class CallBatcher {
     this.#notifications = notifications
   }
 
-  /** Adds `work` to the next etcd transaction for the lock key. Returns the change of the lock's state in which `work` completed. */
+  /**
+   * Adds `work`, an operation on a lock, to the next etcd transaction for the lock's key. Returns the update of the
+   * lock's state that completed the operation.
+   */
   async run(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
     const lane: Lane = this.#lanes.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, lane)) }
     if (lane.calls.length >= callsMax)

@@ -80,7 +80,8 @@ export class EtcdLockNotifications {
     })
     try {
       const { lease, seconds } = await connection.call(operation, grantLease(Math.ceil(this.#ttlMs / 1_000)))
-      // A failed lease renewal also moves the connection, and with it the watch, from an unresponsive etcd member to another member.
+      // If a lease renewal fails because an etcd member is unresponsive, the connection switches to another member. The watch on
+      // that connection switches too.
       session.every((seconds * 1_000) / renewalsPerLease, 'idle', async () => {
         if (!(await connection.call(operation, renewLease(lease)).catch(() => true))) session.end()
       })
@@ -107,7 +108,8 @@ export class EtcdLockNotifications {
       for (const change of changes) {
         if (change.revision <= after) continue
         after = change.revision
-        // If the changed key has no etcd lease, the key on which this client receives notifications (its inbox) was deleted.
+        // A change without an etcd lease is a deletion. It means that this client's inbox (the etcd key on which it receives
+        // notifications) no longer exists.
         if (change.lease === 0n) return session.end()
         this.dispatch(parsePushes(change.value))
       }
@@ -123,7 +125,8 @@ export class EtcdLockNotifications {
         await stream.ended
         await pause(watchPauseMs, session.signal)
         stream = await connection.watch(operation, this.#inbox, after, onWatchResponse)
-        // Make the waiters repeat their requests. If etcd lost data while the watch was down, it has also lost their queue entries.
+        // Make the lock waiters repeat their requests. If etcd lost data while the watch was down, it has also lost their entries
+        // in the queue of waiters.
         this.reportGap()
       }
     }

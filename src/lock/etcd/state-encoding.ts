@@ -13,10 +13,12 @@ const plainBytesMax = 1_024
 const inflatedBytesMax = 8 * 1024 * 1024
 
 /**
- * One encoded holder or waiter of a lock. `own` is a holder's token, or a waiter's `ttlMs`. The last two fields encode
- * the entry's expiry relative to an etcd lease (`Origin`). `place` is an index into the list of etcd leases. `ageMs` is
- * the lease's age at that expiry (`endAgeMs`) minus the entry's remaining time (`leftMs`). That difference is nearly
- * the same for all entries of one lease, so it compresses well.
+ * One encoded holder or waiter of a lock. `own` is a holder's fencing token, or a waiter's `ttlMs`. The last two fields
+ * encode when this holder or waiter expires, relative to an etcd lease (`Origin`):
+ *
+ * - `place` is an index into the list of etcd leases.
+ * - `ageMs` is the age that the etcd lease will have at that expiry (`endAgeMs`), minus the time left until the expiry
+ *   (`leftMs`). This difference is nearly the same for all rows that refer to one etcd lease, so it compresses well.
  */
 type Row = readonly [id: string, permits: number, leftMs: number, serial: number, own: number, place: number, ageMs: number]
 type LeaseRow = readonly [lease: string, askedWallMs: number]

@@ -21,8 +21,9 @@ const holdersMax = 10_000
 /** The expiry of a lock's holder or waiter, as recorded by the client that first added that holder or waiter to the lock's state. */
 export interface Origin {
   /**
-   * The etcd lease against which the expiry of a lock's holder or waiter is measured. `requestedWallMs` is when that
-   * lease was requested, on the writing client's wall clock. No guarantee depends on that clock.
+   * The etcd lease whose age serves as the clock for the expiry of a lock's holder or waiter. `requestedWallMs` is when
+   * that lease was requested, on the wall clock of the client that added the holder or waiter. No guarantee depends on
+   * that wall clock.
    */
   readonly lease: bigint
   readonly requestedWallMs: number
@@ -40,8 +41,8 @@ export interface Entry {
    */
   readonly serial: number
   /**
-   * The expiry of this lock holder or waiter, as recorded by the client that first wrote it to etcd. Null if this
-   * process has set the expiry.
+   * When this lock holder or waiter expires, according to the client that first wrote the holder or waiter to etcd.
+   * Null if this process has set the expiry itself.
    */
   readonly origin: Origin | null
 }
@@ -59,8 +60,8 @@ export interface LockState {
   lastToken: number
   lastSerial: number
   /**
-   * How many times the lock was broken. A call whose response was lost uses this counter to distinguish its own effect
-   * from the effects of other calls.
+   * How many times the lock was broken (forcibly released). A call whose response was lost uses this counter to
+   * distinguish its own effect from the effects of other calls.
    */
   breaks: number
   readonly holders: Map<string, Holder>
@@ -93,7 +94,10 @@ export function statusOf(key: string, { limit, lastToken, holders, queue }: Lock
  */
 export type DeadClients = Map<string, number>
 
-/** Removes a client from `dead` if the client has sent a request since it was marked as dead, or if etcd has lost data since then. */
+/**
+ * Removes a client from `dead`, the clients known not to be listening for lock notifications. A client is removed if it
+ * has sent a lock request since it was added, or if etcd has lost data since then.
+ */
 export function removeRevivedClients(dead: DeadClients, { queue, lastSerial }: LockState): void {
   if (dead.size === 0) return
   for (const [client, foundAt] of dead) if (lastSerial < foundAt) dead.delete(client)
@@ -116,15 +120,15 @@ export interface ChangeContext {
 export class StateChange {
   readonly state: LockState
   /**
-   * The clients that must be listening for notifications for this change of the lock's state to be valid, each with the
-   * notifications that it receives.
+   * The notifications that this change of the lock's state sends, by client. The change is valid only if all of these
+   * clients are listening for notifications.
    */
   readonly clients = new Map<string, Push[]>()
-  /** False if the results of the lock operations in this change are valid without a write to etcd. */
+  /** False if the lock operations in this change of the lock's state can return their results without a write to etcd. */
   mustWrite = false
   /**
-   * True if more waiters could be granted the lock, but this change already notifies as many clients as one etcd
-   * transaction can (`clientsMax`).
+   * True if more waiters could be granted the lock, but this change of the lock's state already notifies the maximum
+   * number of clients for one etcd transaction (`clientsMax`).
    */
   isUnfinished = false
   readonly #context: ChangeContext
@@ -171,9 +175,12 @@ export class StateChange {
     }
     this.#hasPostponedAcquire ||= !mayQueue
     if (this.#hasPostponedAcquire) return null
-    // Write the waiter to etcd even if it is already queued, because the waiter counts its lease from this call. The write
-    // invalidates any grant that another client computed earlier. Another client may also consider the waiter dead because the
-    // waiter's notification key was missing. The new serial number shows that client that the waiter is back.
+    // Write the lock waiter to etcd even if it is already queued, for two reasons:
+    //
+    // - The waiter measures its lease from the time of this call. The write invalidates any grant of the lock that another client
+    //   computed earlier.
+    // - Another client may consider the waiter dead, because the etcd key on which the waiter receives notifications was missing.
+    //   The waiter's new serial number shows that it is alive.
     state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#nextSerial() })
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }
@@ -253,8 +260,8 @@ export class StateChange {
   }
 
   /**
-   * Returns the list of notifications that this state change sends to the client of the lock acquisition `id`. Returns
-   * null if adding that client would exceed `clientsMax`.
+   * Returns the list of notifications that this change of the lock's state sends to the client that made the lock
+   * request `id`. Returns null if the change would then notify more than `clientsMax` clients.
    */
   #pushesFor(id: string): Push[] | null {
     const client = clientOf(id)

@@ -42,8 +42,8 @@ const pageKeys = 1_000
  */
 const freshMs = 1_000
 /**
- * The maximum number of etcd leases whose age one read queries. The limit applies to holders and to waiters separately,
- * and earlier entries have priority.
+ * The maximum number of etcd leases whose age is queried when a lock's state is read. The limit applies to the lock's
+ * holders and to its waiters separately, and the first entries of each list have priority.
  */
 const originsMax = 16
 /** An attempt to change a lock's state sends no further request to etcd after this multiple of `timeoutMs` has elapsed. */
@@ -71,7 +71,7 @@ interface Attempt {
   readonly now: number
   /** The etcd lease for writing the lock's state. If undefined, the transaction only confirms that state and does not write it. */
   readonly lease: KeyLease | undefined
-  /** Collects the clients that, as this attempt finds, no longer listen for notifications of granted locks. */
+  /** Collects the clients that this attempt finds to be dead, because they no longer listen for notifications of granted locks. */
   readonly dead: DeadClients
   readonly claim: bigint | null
 }
@@ -79,8 +79,8 @@ interface Attempt {
 const absent: KeySnapshot = { revision: 0n, lease: 0n, state: freeState() }
 
 /**
- * Applies lock calls to a pending change of the lock's state. `mayBeDone` is true if the previous attempt may have been
- * written, although etcd did not confirm it.
+ * Applies acquire, extend or release calls to an uncommitted change of a lock's state. `mayBeDone` is true if the
+ * previous attempt may have been written, although etcd did not confirm it.
  */
 type Work = (change: StateChange, mayBeDone: boolean) => void
 
@@ -118,8 +118,8 @@ export class LockStore {
       const change = new StateChange(snapshot.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
       work(change, mayBeDone)
       mayBeDone = false
-      // Nothing must be written, and the lock's state was read during this call, so no further transaction is needed. On a
-      // contended key, leave it to the other writers to check whether the lock's first waiter still listens for notifications.
+      // The lock's state needs no write and was read during this call, so no further etcd transaction is needed. If other clients
+      // keep writing the lock key, leave it to them to check whether the lock's first waiter still listens for notifications.
       if (!change.mustWrite && claim === null && conflicts > (change.clients.size === 0 ? 0 : conflictsMax)) return change
       const lastsMs = lastEndOf(change.state, now) - now
       const lease = change.mustWrite ? this.#leases.findLasting(lastsMs, now) : undefined
@@ -248,8 +248,9 @@ export class LockStore {
   }
 
   /**
-   * Moves the expiry of each lock holder or waiter earlier if its `origin` (the expiry as first written to etcd) proves
-   * an earlier expiry. The wall clock is used only to select the entries that are worth a query to etcd.
+   * Shortens the expiry time of each lock holder or waiter if the expiry that was first written to etcd (`origin`)
+   * proves that it expires sooner. The wall clock is used only to select the holders and waiters that are worth a query
+   * to etcd.
    */
   async #tightenEndsByOrigin<E extends Entry>(operation: string, entries: Map<string, E>): Promise<void> {
     const wallOffsetMs = Date.now() - performance.now()

@@ -29,8 +29,8 @@ import { pause } from '../../std/async/backoff.ts'
 import type { KeyLeases } from './key-leases.ts'
 
 /**
- * A client may stay first in the queue for writing a lock's state for this long, plus three of its round trips to etcd:
- * a poll just before it becomes first, a poll that shows that it is first, and the write.
+ * Clients take turns to write a contended lock's state. A turn may last this long, plus three of the client's round
+ * trips to etcd: a poll just before the turn starts, a poll that shows that it has started, and the write.
  */
 const turnMsMin = 250
 const turnRoundTrips = 3
@@ -43,7 +43,10 @@ const turnMsMax = 3_000
 const pauseMsPerClaim = 2
 const pauseShare = 1 / 4
 const pauseMsMax = 50
-/** The maximum number of lock keys for which this client tracks the first claim in the queue of clients that wait to write the key. */
+/**
+ * Clients queue for their turn to write a contended lock key. This is the maximum number of lock keys for which this
+ * client tracks the head of that queue.
+ */
 const trackedKeysMax = 1_000
 
 /**
@@ -160,8 +163,9 @@ export class WriteQueue {
   }
 
   /**
-   * Returns the etcd key range that contains the claims for a lock. The range includes the length of the lock key, so
-   * the ranges of two locks never overlap, whatever characters their keys contain.
+   * Returns the range of the etcd keys with which clients reserve their turn to write a lock's state (their claims).
+   * The range's prefix includes the length of the lock key, so the ranges of two locks never overlap, whatever
+   * characters their keys contain.
    */
   #claimRange(key: string): { readonly start: string; readonly end: string } {
     const stem = `${this.#connection.prefix}claim/${key.length}/${key}`

@@ -234,8 +234,8 @@ export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
 }
 
 /**
- * Returns a wall clock in microseconds whose readings strictly increase. Equal readings could repeat a token, because
- * the store deletes the last token of an idle key.
+ * Returns a wall clock in microseconds whose readings strictly increase. Fencing tokens are derived from this clock.
+ * Equal readings could repeat a token, because the lock store deletes the last token of an idle key.
  */
 function strictWallClock(): () => number {
   let lastUs = 0

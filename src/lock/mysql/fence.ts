@@ -51,8 +51,8 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
           'The fence must run inside a transaction: send BEGIN first, and pass that connection, not the pool.',
         )
       const highest = Number((result as { insertId: number | string }).insertId)
-      // The insert id reports the key's highest fencing token. It is 0 on the first write for a key, because no row with a token
-      // existed yet.
+      // The statement returns the lock key's highest fencing token in MySQL's `insertId` field. It is 0 on the first write for a
+      // key, because no row with a token existed yet.
       if (highest !== token && highest !== 0) throw new FencedError(key, token, highest)
     }
   } catch (error) {

@@ -5,7 +5,10 @@
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 
-/** The maximum number of calls in one statement. The rows of their keys stay locked until all of these calls have finished. */
+/**
+ * The maximum number of lock calls in one SQL statement. The rows of their lock keys stay locked until all of these
+ * calls have finished.
+ */
 const batchCallsMax = 100
 
 interface KeyedCall {
@@ -31,7 +34,10 @@ export const byKey: Order = (a, b) => compare(a.key, b.key)
 export const byHolder: Order = (a, b) => byKey(a, b) || compare(a.id, b.id)
 
 export class CallBatcher<Call extends KeyedCall, Result> {
-  /** The order of the calls in a batch. All clients lock rows in the same order, so two batches cannot deadlock. */
+  /**
+   * The sort order of the lock calls that are sent in one statement. All clients lock rows in the same order, so two
+   * such statements cannot deadlock.
+   */
   readonly #order: Order
   /** Sends a batch of calls, and returns their results in the same order. */
   readonly #send: (calls: readonly Call[]) => Promise<readonly Result[]>

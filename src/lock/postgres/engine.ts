@@ -101,7 +101,10 @@ const rowSecurityCheckTtlMs = 1_000
  * because the holder of that lock is already replacing the functions.
  */
 const renewalWaitMs = 100
-/** Listing the characters of a multibyte encoding, once per process, may take longer than `timeoutMs`. */
+/**
+ * The timeout for listing the characters that the server's encoding supports, which happens once per process. For a
+ * multibyte encoding, this may take longer than `timeoutMs`.
+ */
 const encodingTimeoutMs = 10_000
 
 /** Creates a lock engine for PostgreSQL: `createLocks(postgresLocks({ url }))`. */
@@ -295,7 +298,7 @@ class PostgresLockEngine implements LockEngine {
       const setUp = this.#start()
       this.#setUp = setUp
       setUp.catch(() => {
-        // The next call retries the setup.
+        // Discard the failed setup, so that the next call retries it.
         if (this.#setUp === setUp) this.#setUp = null
       })
     }

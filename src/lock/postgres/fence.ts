@@ -35,8 +35,8 @@ passed as (
 select resource, token from asked where resource not in (select resource from passed)`
 
 /**
- * Reads the highest token in a separate statement, because the snapshot of `raiseTokensSql` may not include a commit
- * that it had to wait for.
+ * Reads the highest stored fencing token. This is a separate statement, because the statement that raises the token
+ * (`raiseTokensSql`) may have waited for another transaction, whose commit is then missing from its snapshot.
  */
 const readTokenSql = 'select token from headrace_fence where resource = $1'
 

@@ -12,7 +12,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 
-/** The delay before the next write to the lock index. `retryMs` applies instead after a failed write. */
+/** The delay before the next write to the Redis index from which locks are listed. `retryMs` applies instead after a failed write. */
 const batchDelayMs = 25
 const retryMs = 1_000
 /**
@@ -71,15 +71,18 @@ export class LockIndex {
   }
 
   /**
-   * Records in the index that is used to list locks that an acquisition holds the lock key, or waits for it, for at
-   * most `ms` milliseconds.
+   * Adds an entry to the index from which locks are listed. The entry says that an acquisition holds the lock key, or
+   * waits for it, for at most `ms` milliseconds.
    */
   add(key: string, id: string, ms: number, mayBeIndexed: boolean): void {
     const entry = `${id} ${key}`
     this.#enqueue(entry, { ms, mayBeIndexed: this.#pending.get(entry)?.mayBeIndexed ?? mayBeIndexed })
   }
 
-  /** Records in the index of lock keys that another client holds this key, because that client might not write to the index itself. */
+  /**
+   * Adds a lock key that another client holds to the index from which locks are listed, because that client might not
+   * add the key itself.
+   */
   addHeld(key: string, ms: number): void {
     this.add(key, '', ms, true)
   }

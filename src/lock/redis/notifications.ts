@@ -38,8 +38,9 @@ export class RedisLockNotifications {
   }
 
   /**
-   * Resolves once a waiter for this lock is certain either to receive its notification, or to be told through the `gap`
-   * callback that notifications may have been lost. Returns undefined if that is already the case.
+   * Resolves once a waiter for this lock can no longer miss a notification unnoticed. From then on, either the
+   * notification arrives, or the `gap` callback reports that notifications may have been lost. Returns undefined if
+   * that is already the case.
    */
   ready(redisKey: string, forMs: number): Promise<void> | undefined {
     if (this.#connection.cluster) return this.#readyInCluster(redisKey, forMs)

@@ -242,7 +242,8 @@ return { 0, before, endsIn(), before }
 
 /**
  * The script that releases a lock. KEYS[1] is the lock, and ARGV[1] is the acquisition id. Returns 1 if the caller was
- * the only holder of an uncontended lock, and { held, tokenBefore } otherwise.
+ * the only holder of an uncontended lock. Otherwise returns { held, tokenBefore }: whether the acquisition still
+ * existed, and the lock's last fencing token before the call.
  */
 const release = (stateMachine: string): string => `
 local L, id = KEYS[1], ARGV[1]

@@ -81,8 +81,9 @@ interface Push {
   readonly id: string
   readonly line: string
   /**
-   * If true, the lock acquisition is released when its client is not listening for this notification. Set when the
-   * notification grants the lock, or checks whether a waiter that blocks other waiters is still alive.
+   * If true, and the client is not listening for this notification, the client loses the lock or its place in the
+   * lock's queue. Set for notifications that grant the lock, and for those that check whether a waiter is still alive
+   * while it blocks other waiters.
    */
   readonly releaseIfUndelivered: boolean
 }
@@ -102,7 +103,7 @@ class SqliteLockEngine implements LockEngine {
   readonly #tokenMemoryMs: number
   readonly #notifications: SocketNotifications
   readonly #sql: Statements
-  /** Tracks the notifications in flight. */
+  /** Tracks the notifications to lock waiters that are in flight. */
   readonly #lifetime = new Lifetime()
   /**
    * The lifetime of the SQLite file and the notification sockets. It ends last, because the notifications in flight to
@@ -293,8 +294,8 @@ class SqliteLockEngine implements LockEngine {
     const client = id.slice(0, id.lastIndexOf('/'))
     const isDelivered = client === this.client ? this.#deliverLocally(line) : await this.#notifications.send(client, line)
     if (isDelivered || !releaseIfUndelivered) return
-    // The client is not listening, so release its lease or queue entry for the next waiter. If the release fails, the lease or
-    // entry is left to expire.
+    // The lock's client is not listening for notifications, so release its lease or its place in the lock's queue, to let the
+    // next waiter proceed. If the release fails, the lease or place is left to expire.
     await this.release(key, id).catch(() => {})
   }
 
@@ -320,7 +321,7 @@ class SqliteLockEngine implements LockEngine {
         this.#sql.prune.run(before, pruneRowsMax)
       })
     } catch {
-      // Another process is writing. The next scheduled run retries the cleanup.
+      // Another process is writing to the file. The next scheduled cleanup tries again.
     }
   }
 }

@@ -46,8 +46,8 @@ export class BulkQueue<Line extends QueuedLine> {
   }
 
   /**
-   * Dequeues, in order, the commands for which there is capacity. A command is also dequeued, together with the error
-   * that refuses it, if it has waited too long or if that error concerns only this command.
+   * Dequeues, in order, the commands for which there is capacity. A command that cannot be admitted is dequeued with
+   * its refusal error in two cases: it has waited too long, or the reason for the refusal applies only to this command.
    */
   drain(refusalOf: (command: Line) => HeadraceError | null, onDequeue: (command: Line, refusal: HeadraceError | null) => void): void {
     for (let next = this.#commands.peek(); next !== undefined; next = this.#commands.peek()) {

@@ -20,12 +20,15 @@ const stallThreshold = { msMin: 1_000, batchFactorMin: 10, commandFactorMin: 3 }
 const graceFactor = 3
 const graceMsMax = 30_000
 /**
- * A stall of the owner is followed by a grace period, in which many waiting callers do not count as an overload. This
- * also applies if an overload preceded the stall, provided that it was shorter than this, in milliseconds. Such an
- * overload may be caused by a database server that slows down before it stalls.
+ * A stall of the owner is followed by a grace period, in which many waiting callers do not count as an overload. The
+ * grace period is granted even if an overload preceded the stall, provided that the overload lasted less than this many
+ * milliseconds. Such an overload may be caused by a database server that slows down before it stalls.
  */
 const overloadMsMin = 2_000
-/** The grace period after a takeover, in milliseconds. It is fixed, because a new owner does not know how long there was no owner. */
+/**
+ * How long after a takeover a large number of waiting callers is not treated as an overload, in milliseconds. This
+ * grace period is fixed, because a new owner does not know how long there was no owner.
+ */
 const afterTakeOverMs = 10_000
 
 export interface TimedBatch {
@@ -60,7 +63,7 @@ export class GracePeriod {
   /** The current iteration of the owner's batch loop. Its duration includes the consecutive failed iterations directly before it. */
   #iteration: { ms: number; hasFailed: boolean; readonly mayGrantGrace: boolean } | null = null
   /**
-   * The last two iterations of the owner's loop that applied a batch, which show how long a batch usually takes. Two
+   * The last two iterations in which the owner's loop applied a batch. They show how long a batch usually takes. Two
    * are stored because one of them may have been a stall.
    */
   #recentBatches: readonly TimedBatch[] = []
@@ -76,8 +79,9 @@ export class GracePeriod {
   beginIteration(pressure: Pressure): void {
     const now = performance.now()
     const idleMs = now - this.#markedAt
-    // Writes may fail immediately, so the time between failed iterations of the owner's loop counts as part of the storage stall
-    // while commands keep arriving. A long gap without commands counts as time spent catching up instead.
+    // When writes fail immediately, most of a storage stall is spent between the failed iterations of the owner's loop. So add a
+    // short gap between iterations to the stall's duration. A long gap means that no commands arrived, and shortens the recorded
+    // stall instead.
     if (this.#iteration !== null) this.#iteration.ms += idleMs < stallThreshold.msMin ? idleMs : -idleMs / graceFactor
     this.#markedAt = now
     if (this.#iteration !== null && this.#iteration.ms >= 0) return
@@ -95,8 +99,8 @@ export class GracePeriod {
     iteration.ms += now - this.#markedAt
     this.#markedAt = now
     if (hasFailed) {
-      // Cap the recorded duration of the stall. A longer stall would not extend the grace period in which a backlog is not
-      // treated as an overload, and would only need more idle time to be canceled out.
+      // Cap the recorded duration of the owner's stall. A stall earns a grace period, in which a backlog is not treated as an
+      // overload. Beyond the cap, that period would not grow, and the stall would only need more idle time to be canceled out.
       iteration.ms = Math.min(iteration.ms, graceMsMax / graceFactor)
       iteration.hasFailed = true
       return

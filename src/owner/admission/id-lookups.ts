@@ -20,10 +20,13 @@ import { scopedId } from '../outcome.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 const roundIdsMax = 1_000
-/** Optional lookups of the ids of refused commands are skipped while at least this many ids are waiting to be looked up. */
+/**
+ * The id of a refused command is looked up in case the command was accepted earlier. Where this lookup is optional, it
+ * is skipped while at least this many ids are waiting to be looked up.
+ */
 const backlogIdsMax = 10_000
 /**
- * Each batch of command id lookups is charged this multiple of its duration against the time budget for lookups. A
+ * Command id lookups have a time budget, and each round of lookups uses up its duration multiplied by this factor. A
  * factor of 4 limits lookups to a quarter of the time.
  */
 const chargeFactor = 4
@@ -62,8 +65,8 @@ export class IdLookups {
   readonly #pending = new Map<string, Deferred<IdLookupResult>>()
   readonly #coalescer = new Coalescer(() => this.#runRound())
   /**
-   * Id lookups may use only a share of the owner's time. This is the time at which enough time will have passed to make
-   * up for all earlier lookups, on the monotonic clock.
+   * Id lookups may use only a share of the owner's time, so each lookup incurs a time debt. This is when the debt of
+   * all earlier lookups will be paid off, on the monotonic clock.
    */
   #paidAt = 0
   #poll: Promise<void> | null = null
@@ -76,7 +79,10 @@ export class IdLookups {
     return this.#pending.size >= backlogIdsMax
   }
 
-  /** Looks up an id in memory and in home. The lookup starts after this call. Rejects with home's error if home cannot be read. */
+  /**
+   * Looks up a command id in memory and in home. The call never shares a lookup that started before it. Rejects with
+   * home's error if home cannot be read.
+   */
   find(id: string): Promise<IdLookupResult> {
     const result = this.#pending.get(id) ?? deferred<IdLookupResult>()
     this.#pending.set(id, result)

@@ -35,11 +35,11 @@ export const overloadError = new HeadraceError(
 
 export class LoadShedder {
   readonly #gracePeriod: GracePeriod
-  /** The commands that have arrived since the last call to `selectToShed`. */
+  /** The commands that have arrived since `selectToShed` last chose which commands to refuse. */
   #newest: CommandState[] = []
   /**
-   * The commands that arrived before the last call to `selectToShed`, in order of position. The queue may still contain
-   * commands that have been refused or completed.
+   * The commands that arrived before the last check for commands to shed (`selectToShed`), in order of position. This
+   * queue may still contain commands that have been refused or completed.
    */
   #commands = new Deque<CommandState>()
   #isShedding = false
@@ -59,7 +59,10 @@ export class LoadShedder {
     this.#newest.push(command)
   }
 
-  /** Records the end of an iteration of the owner's batch loop. The iteration began with the call to `selectToShed`. */
+  /**
+   * Records the end of an iteration of the owner's batch loop. The iteration began when `selectToShed` was called to
+   * choose the commands to refuse.
+   */
   endIteration(commands: number, hasFailed: boolean): void {
     this.#gracePeriod.endIteration(commands, hasFailed)
   }
@@ -85,7 +88,7 @@ export class LoadShedder {
     const isBacklog = !fits && this.#gracePeriod.isActive
     if (isBacklog) this.#overCapacityAt = Number.NEGATIVE_INFINITY
     const mustShed = !fits && !isBacklog && this.#isSustained(commands)
-    // An overload does not end just because all waiting commands fit into one batch a single time.
+    // If all waiting commands happen to fit into one batch just once, the overload is not yet considered over.
     const isOverload = this.#isShedding && performance.now() - this.#overCapacityAt < overloadIntervalMs
     this.#gracePeriod.beginIteration(isOverload ? 'overload' : fits ? 'calm' : 'backlog')
     return mustShed ? this.#shedByFairShare(capacity) : []
@@ -101,8 +104,8 @@ export class LoadShedder {
     if (isNew) this.#isShedding = false
     else if (this.#isShedding || now - this.#intervalStartedAt < overloadIntervalMs) return this.#isShedding
     else this.#isShedding = commands.length >= this.#countAtIntervalStart
-    // Start a new interval for observing whether the queue shrinks. Either the queue has only just exceeded its capacity, or it
-    // may hold a burst that is already shrinking.
+    // Start a new interval for observing whether the queue of waiting commands shrinks. Either the queue has only just exceeded
+    // its capacity, or it may hold a burst that is already shrinking.
     this.#intervalStartedAt = now
     this.#countAtIntervalStart = commands.length
     return this.#isShedding

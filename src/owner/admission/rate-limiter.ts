@@ -18,14 +18,14 @@ import { HeadraceError } from '../../std/errors/errors.ts'
  */
 const namesMax = 1_000_000
 /**
- * The number of commands between two sweeps for expired entries. Sweeps are infrequent because each sweep iterates over
- * all slots that were deleted from the front of the Map.
+ * The number of commands between two sweeps for expired rate limit entries. Sweeps are infrequent, because iterating
+ * over a Map must first skip the empty slots that deleted entries have left at its front.
  */
 const sweepEveryCommands = 1_024
 
 /**
- * The rate limiter assumes that a previous owner accepted its unfinished commands within at most this many
- * milliseconds. This determines how large a burst of resent commands is allowed.
+ * The rate limiter assumes that the commands that a previous owner left unfinished were all accepted within a period of
+ * this many milliseconds. This determines how large a burst of resent commands is allowed.
  */
 const backlogMsMax = 120_000
 
@@ -60,8 +60,8 @@ export class RateLimiter {
   }
 
   /**
-   * Enforces the rate limits instead of `check` for a resent command that a previous owner may have accepted. Checks
-   * and updates the separate rate counters for such commands.
+   * Enforces the rate limits for a resent command that a previous owner may have accepted, and is called instead of
+   * `check`. Such commands have separate rate counters, which this method checks and updates.
    */
   checkBacklog(command: string, subjects: RateSubjects): void {
     const counters = (this.#countersByCommand.get(command) ?? []).map(({ backlogCounter }) => backlogCounter)
@@ -87,7 +87,10 @@ class RateCounter {
    * recently used entry comes last.
    */
   readonly #emptyAt = new Map<string, number>()
-  /** Enlarges the burst that the rate limit allows, by the number of commands that the rate allows in this many milliseconds. */
+  /**
+   * An extra burst allowance, expressed as a time in milliseconds. A burst may additionally contain as many commands as
+   * the rate limit allows in this time.
+   */
   readonly #extraMs: number
   #sinceSweep = 0
   #backlogCounter: RateCounter | null = null

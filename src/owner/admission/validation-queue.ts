@@ -31,8 +31,8 @@ const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 
 
 export interface ValidationQueueDependencies {
   /**
-   * The maximum number of commands in flight. It also limits the number of refused commands that may be resends, and
-   * that wait for the lookup of their id or for the outcome of the original command.
+   * The maximum number of commands in flight. The same limit applies separately to refused commands that may be
+   * resends. Such a command waits for the lookup of its id, or for the outcome of the original command.
    */
   readonly inFlightMax: number
   /** Admits a validated command. Throws the reason if the command is refused. */
@@ -151,7 +151,10 @@ export class ValidationQueue {
     this.#awaitingLookup.clear()
   }
 
-  /** Admits the command after its validation and the `previous` command have finished, or refuses it on an error. Never rejects. */
+  /**
+   * Admits the command once it has been validated and the `previous` command has been admitted or refused. Refuses the
+   * command on an error. Never rejects.
+   */
   async #admit(
     incoming: IncomingCommand,
     validation: ValidatedCommand | Promise<ValidatedCommand>,
@@ -216,7 +219,10 @@ export class ValidationQueue {
   }
 }
 
-/** The `details` of this error tell an edge that the overload affects only the id lookups of refused commands, and not valid commands. */
+/**
+ * A refused command waits for a lookup of its id, in case it was accepted earlier. The `details` of this error tell an
+ * edge that only these lookups are overloaded, and that valid commands are not affected.
+ */
 const tooManyLookups = new HeadraceError(
   'overloaded',
   'Too many refused commands are waiting for a lookup of their ids (inFlightMax). Send the command again after the pause.',

@@ -79,7 +79,10 @@ export class Backlog {
   #persisting: readonly CommandState[] = []
   /** The highest position that has been assigned to a command. */
   position: number
-  /** True if home may store commands that come after the commands in memory, and that have not been read back yet. */
+  /**
+   * True if home may contain waiting commands that have not been read into memory yet. In the order of application,
+   * they come after the commands in memory.
+   */
   #hasUnread: boolean
   #wake: (() => void) | null = null
 
@@ -110,8 +113,8 @@ export class Backlog {
   }
 
   /**
-   * Returns true if a caller is waiting for the command with this id, either in the queue of bulk commands or among the
-   * callers that are indexed by id. Unlike `has`, it does not scan the commands in memory.
+   * Returns true if a caller is waiting for the command with this id. Checks the queue of commands from bulk requests,
+   * and the index of waiting callers by command id. Unlike `has`, it does not scan the commands in memory.
    */
   isAwaited(id: string): boolean {
     return this.callers.has(id) || this.#bulkQueue.has(id)
@@ -131,7 +134,10 @@ export class Backlog {
     return this.#blockedKeys.has(key)
   }
 
-  /** Returns 'key-blocked' if the key's parked commands and `queued` more have reached keyParkedMax, and otherwise null. */
+  /**
+   * Returns a 'key-blocked' error if the number of the key's parked commands plus `queued` (its commands that are still
+   * in the command queue) has reached `keyParkedMax`. Otherwise returns null.
+   */
   keyRefusal(key: string, queued: number): HeadraceError | null {
     return this.#blockedKeys.refusal(key, queued)
   }
@@ -144,7 +150,7 @@ export class Backlog {
     return this.#blockedKeys.all()
   }
 
-  // Admitting commands.
+  // Methods that add commands to the backlog.
 
   /**
    * Adds a validated command to the backlog. Throws 'key-blocked', 'overloaded', 'queue-full' or 'queue-slow', each
@@ -153,8 +159,8 @@ export class Backlog {
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     if (this.callers.closed !== null) throw this.callers.closed
     const { again, patient, prompt, input } = message
-    // A resent command is neither refused nor put into the queue in which the commands of bulk requests wait for capacity. It may
-    // already have been applied, and it is older than every command in that queue.
+    // A resent command is never refused, and never joins the commands of bulk requests that are queued until there is capacity.
+    // It may already have been applied, and it is older than all of those commands.
     const refusal = again ? null : this.#refusal(checked.key, input.length)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? overloadError
@@ -189,8 +195,8 @@ export class Backlog {
     command.inHome = false
     command.delivered = true
     this.#admit(command)
-    // Notify the caller if the command is persisted in home. `persistRequested` is set only after `#admit` has added the command
-    // to the backlog, because `#admit` would otherwise persist the command.
+    // Setting `persistRequested` ensures that the caller is notified if the command is ever persisted in home. Set it only after
+    // `#admit` has added the command to the backlog, because `#admit` would otherwise persist the command.
     command.persistRequested = true
   }
 
@@ -205,8 +211,8 @@ export class Backlog {
   #admit(command: CommandState): void {
     const { suspect, input } = command.entry
     this.admission.callers += 1
-    // A command from the command queue stays in memory. After a crash it is redelivered, and it must not end up behind a later
-    // command that is stored in home.
+    // A command from the command queue stays in memory instead of being stored in home. After a crash the queue redelivers it,
+    // and it must not end up behind a later command that is stored in home.
     if (!suspect && (command.delivered || (!this.#hasUnread && this.#ready.hasCapacity(input.length)))) {
       this.#push(command)
       if (command.persistRequested) this.#toPersist.push(command)
@@ -281,8 +287,9 @@ export class Backlog {
   }
 
   /**
-   * Called at the end of an iteration of the owner's loop, when the loop has finished all work that it started since it
-   * called `selectToShed`. `hasFailed` is true if the last write to storage failed.
+   * Called at the end of an iteration of the owner's loop. By then, the loop has finished all work that it started
+   * since it last selected commands for load shedding (`selectToShed`). `hasFailed` is true if the last write to
+   * storage failed.
    */
   endIteration(hasFailed: boolean): void {
     this.#loadShedder.endIteration(this.#batch.length, hasFailed)
@@ -362,8 +369,7 @@ export class Backlog {
    */
   takeParked(keys: readonly string[], entries: readonly Entry[]): Command[] {
     const chosen = chooseParked(entries)
-    // A suspect is parked before it reaches the front of the backlog, so earlier commands of its key may still be waiting in
-    // memory or in home.
+    // A suspect is parked without waiting for its turn, so earlier commands of its key may still be waiting in memory or in home.
     const taken = chosen[0]?.suspect === true && this.#waitsBefore(chosen[0].position) ? [] : chosen
     const applied = new Set(taken.map(({ key }) => key))
     for (const key of keys) if (!applied.has(key)) this.#blockedKeys.continueOrFree(key)
@@ -498,7 +504,10 @@ export class Backlog {
     this.#blockedKeys.incrementParked(key)
   }
 
-  /** Makes a key due after its dead letter has been removed and no other dead letter blocks the key. */
+  /**
+   * Lets the parked commands of a blocked key be applied next. Called after the key's dead letter has been removed, if
+   * no other dead letter blocks the key.
+   */
   unblockKey(key: string): void {
     this.#blockedKeys.block(key, 0)
   }

@@ -165,9 +165,12 @@ export class BlockedKeys {
 
   /**
    * Removes up to `limit` keys from the set of blocked keys that are due for a retry, and returns them in the order in
-   * which they became due. `keyLimit` is the number of parked commands to read per key. It divides a batch of `limit`
-   * commands among the keys, and the share that a key with few commands does not use goes to the other keys. `keyLimit`
-   * never exceeds the largest read window (a key's own limit on commands per batch) of these keys.
+   * which they became due.
+   *
+   * The result's `keyLimit` is the number of parked commands to read per key. It is chosen so that the keys share a
+   * batch of `limit` commands. If a key has fewer commands than its share, the rest goes to the other keys. Each key
+   * also has its own limit on commands per batch (its read window), and `keyLimit` never exceeds the largest of these
+   * limits.
    */
   takeDue(limit: number): DueKeys {
     const keys: string[] = []

@@ -124,7 +124,10 @@ export class Callers {
     this.registerWaiter(isCounted ? new IdWaiter(entry, caller) : new UncountedWaiter(entry, caller))
   }
 
-  /** Registers a waiter under its command's id. Unlike `addWaiter`, it does not add the caller to the in-flight count. */
+  /**
+   * Registers a caller that waits for an outcome, under its command's id. Unlike `addWaiter`, it does not add the
+   * caller to the count of waiting callers that admission control uses.
+   */
   registerWaiter(waiter: OutcomeWaiter): void {
     const { id } = waiter.entry
     const waiters = this.#byId.get(id)
@@ -143,8 +146,8 @@ export class Callers {
   }
 
   /**
-   * Refuses the callers that wait for this id with this input digest. A null `digest` selects the callers that supplied
-   * only the id. Returns false if no caller matched.
+   * Refuses the callers that wait for this command id and whose input has this digest (hash). A null `digest` selects
+   * the callers that supplied only the id. Returns false if no caller matched.
    */
   refuse(id: string, digest: string | null, error: HeadraceError): boolean {
     const refused = this.#waitersFor(id).filter(({ entry }) => entry.digest === digest)

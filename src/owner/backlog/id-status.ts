@@ -59,14 +59,14 @@ const optionalLookupMsMax = 500
  */
 const requiredLookupMsMax = 3_000
 /**
- * The longest time that a non-retryable refusal of a command waits for the command queue to deliver the messages that
- * were queued before this owner started, in milliseconds.
+ * Before a command is refused as non-retryable, the owner checks the command queue for an earlier copy of it. This is
+ * the longest wait for the queue to deliver the messages that were queued before this owner started, in milliseconds.
  */
 const queueWaitMsMax = 5_000
 
 export class IdStatus {
   readonly #dependencies: IdStatusDependencies
-  /** The time after which no more resends of commands for the previous owner are expected, on the monotonic clock. */
+  /** The time until which commands that were sent to the previous owner may still be resent to this owner, on the monotonic clock. */
   readonly #resendWindowEndsAt: number
   readonly #lookups: IdLookups
   readonly #ownerChecks = new Coalescer(() => this.#assertOwner())
@@ -87,7 +87,8 @@ export class IdStatus {
   async state(address: CommandAddress): Promise<OutcomeState> {
     requireCommand(this.#dependencies.commands, address.command)
     checkAddress(address)
-    // Check whether the command may still arrive before looking up its stored state, because it may arrive during that lookup.
+    // Check whether the command may still be on its way to the owner's backlog. Do this before looking up its stored state,
+    // because the command may arrive during that lookup.
     const mayArrive = this.#dependencies.validationQueue.has(address) || this.#resendWindowLeftMs > 0
     const stored = await this.#readState(scopedIdOf(address))
     if (stored.state !== 'unknown') return stored
@@ -110,8 +111,8 @@ export class IdStatus {
    * 'kept' if the caller only needs to know that the command is stored. Resolves with null if the refusal stands.
    * Rejects if the command's status cannot be determined.
    *
-   * Returning an outcome to a caller that the caller schema refused leaks nothing, because every caller of a tenant can
-   * request the outcome by its id.
+   * The outcome is returned even if the caller's identity failed the command's `caller` schema. This leaks nothing,
+   * because every caller of a tenant can request the outcome by its id.
    */
   async resolveResend(
     incoming: Pick<IncomingCommand, 'message' | 'caller' | 'persistRequested' | 'delegateTo'>,
@@ -122,15 +123,16 @@ export class IdStatus {
     if (id === null) return null
     const input = new RefusedInput(message)
     const mustKnow = message.again || !refusal.retryable
-    // Before it reports 'command-unknown', this process need not verify that it is still the owner. A node queries home itself
-    // before it reports a command name as unknown (`cluster/remote-names.ts`).
+    // For a 'command-unknown' refusal, this process need not verify that it is still the owner. The node that received the
+    // request checks home itself before it tells the caller that a command name is unknown (`cluster/remote-names.ts`).
     const mustBeOwner = message.again || (mustKnow && refusal.code !== 'command-unknown')
-    // A caller that is not allowed to send this input must learn nothing about the input that the id was first used with.
+    // The command may have been refused because its caller is not allowed to send it. Such a caller must learn nothing about the
+    // input that the id was first used with.
     const otherInputReply = (): Reply | null => (refusal.retryable ? idReusedError({ id }) : null)
     const queueWaitEndsAt = performance.now() + queueWaitMsMax
     if (!mustKnow && this.#lookups.isBehind) return null
-    // The id lookup has no timeout for the commands of a bulk request, because there may be many of them. Resent commands have
-    // none because they wait for the next owner.
+    // The id lookup has no timeout for the commands of a bulk request, because there may be many of them. It also has no timeout
+    // for commands that were resent after an owner change, because such commands wait for the next owner.
     const withLookupTimeout = <T>(work: Promise<T>): Promise<T> =>
       message.again || message.patient ? work : withTimeout(work, requiredLookupMsMax, throwLookupTimeout)
     let found = await (mustKnow ? withLookupTimeout(this.#find(id, input)) : withTimeout(this.#find(id, input), optionalLookupMsMax))
@@ -141,8 +143,8 @@ export class IdStatus {
       if (found.state === 'kept') await this.#waitWhilePersisted(id, input, incoming)
       if (found.state === 'unknown') return mustBeOwner ? withLookupTimeout(this.#ownerChecks.run()).then(() => null) : null
       if (found.state === 'perhaps-queued' && !message.again) {
-        // Only a final 4xx response promises that the command will never be applied. Other refusals need not wait to find out
-        // whether an earlier copy of the command is in the command queue.
+        // Only a non-retryable 4xx refusal promises the caller that the command will never be applied. Other refusals can be sent
+        // without waiting to find out whether an earlier copy of the command is in the command queue.
         if (refusal.retryable || refusal.status >= 500) return null
         if (performance.now() >= queueWaitEndsAt) return new HeadraceError('outcome-unknown', undefined, { cause: refusal })
       }
@@ -237,8 +239,8 @@ export class IdStatus {
     const { ended } = this.#redrives
     const waits = mayBeQueued(id) || backlog.has(id) || (await home.waitingAmong([id])).has(id)
     const outcome = (await home.outcomes([id])).get(id)
-    // Check last whether the outcome must still be hidden from callers, because the command's batch may have started to commit
-    // since the first lookup.
+    // An outcome is hidden from callers until its batch is visible in every database. Check for that last, because the command's
+    // batch may have started to commit since the first lookup.
     if (backlog.callers.isHidden(id)) return { state: 'pending' }
     if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body }
     if (waits) return { state: 'pending' }
@@ -278,7 +280,8 @@ export class IdStatus {
       // Look up the id again, because the outcome may have arrived between the previous lookup and the registration of the waiter.
       const status = await lookUp()
       if (status.state !== 'pending') return status.state === 'done' ? status : null
-      // There is no notification if the command never arrives, so stop waiting once it can no longer arrive.
+      // The command may still be on its way to the owner. There is no notification if it never arrives, so stop waiting for its
+      // outcome once it can no longer arrive.
       if (mayArrive) detach(this.#waitUntilCannotArrive(id, finished.signal).then(resolve))
       return await abortable(promise, signal)
     } finally {

@@ -44,7 +44,7 @@ export class ReadyQueue {
     return { after: this.#lastPosition, limit: this.freeCapacity, bytesMax: memoryBytesMax - this.#bytes }
   }
 
-  /** The lowest position that the next command of a batch can have. */
+  /** A lower bound for the position (the number in the order of arrival) of the next command that is taken into a batch. */
   get nextPosition(): number {
     return this.peek()?.entry.position ?? this.#lastPosition + 1
   }

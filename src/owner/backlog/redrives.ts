@@ -1,20 +1,22 @@
 /**
  * Redrives dead letters: parks them again, ahead of the later commands of their keys. Redrives either a single dead
- * letter, or many dead letters page by page.
+ * letter, or many dead letters in groups called pages.
  *
  * Each page is one commit of home, so a command is always either a dead letter or parked, even if the owner or the
- * operator's process dies. Parked commands are applied in separate batches, which alternate with the batches of live
- * callers (owner/loop.ts). These rules preserve the share of the live callers:
+ * operator's process dies. Parked commands are applied in separate batches, which alternate with the batches of new
+ * commands (owner/loop.ts). These rules keep a redrive from crowding out new commands:
  *
- * - A page is at most one batch, and waits until the previous page has been applied.
- * - A page uses at most half of the capacity that is left under the limits.
- * - A key's dead letters are redriven only while the key has no parked commands, because its live commands wait behind
- *   them.
+ * - A page is no larger than one batch, and waits until the previous page has been applied.
+ * - A page uses at most half of the capacity that is left under the backlog limits.
+ * - A key's dead letters are redriven only while the key has no parked commands, because the key's new commands wait
+ *   behind them.
  *
- * A key that is blocked by a dead letter is an exception. If the blocking dead letter is redriven too, the key accepts
- * any number of dead letters: the earlier ones must be parked first, and only the redrive of the blocking one frees
- * capacity. Otherwise no command of the key is applied, so its redriven commands may fill only half of a limit in
- * total.
+ * A key that is blocked by a dead letter is an exception:
+ *
+ * - If the blocking dead letter is redriven too, the key accepts any number of dead letters. The earlier dead letters
+ *   must be parked first, and no capacity is freed until the blocking one is redriven.
+ * - Otherwise no command of the key is applied, so its redriven commands may fill only half of a backlog limit in
+ *   total.
  */
 import type { Limits } from '../../app/options.ts'
 import type { DeadLetter, Home, RedriveResult } from '../../home/contract.ts'
@@ -32,8 +34,8 @@ import type { Backlog } from './backlog.ts'
 const applyWaitMsMax = 1_000
 const pollMs = 2
 /**
- * The number of bytes that a page of redrives may read beyond batchBytesMax. Dead letters contain keys and error
- * messages in addition to their inputs.
+ * The number of bytes by which one page of dead letters that are read for a redrive may exceed `batchBytesMax`. Dead
+ * letters contain keys and error messages in addition to their inputs.
  */
 const overheadBytesMax = 1024 ** 2
 
@@ -45,8 +47,8 @@ export class Redrives {
   readonly #loop: Pick<Loop, 'betweenBatches'>
   readonly #mutex = new Semaphore(1)
   /**
-   * The keys whose parked commands became due through a redrive, and were still due at the last check. One list is for
-   * the most recently redriven page of dead letters, and the other is for older pages.
+   * The keys whose parked commands became ready to be applied through a redrive, and were still waiting at the last
+   * check. One list is for the most recently redriven page of dead letters, and the other is for older pages.
    */
   #lastPageKeys: readonly string[] = []
   #olderPageKeys: readonly string[] = []
@@ -104,9 +106,9 @@ export class Redrives {
   }
 
   /**
-   * Waits until the previously redriven page of dead letters has been applied. A key that keeps receiving new commands
-   * may have parked commands to apply for a long time. Such a key is waited for only once, and afterwards only reduces
-   * the size of later pages.
+   * Waits until the previous page (group) of redriven dead letters has been applied. A key that keeps receiving new
+   * commands may have parked commands to apply for a long time. This method waits for such a key only once. After that,
+   * the key only makes later pages smaller.
    */
   async #waitForLastPage(until: number): Promise<void> {
     const isDue = (key: string): boolean => this.#backlog.keyStateOf(key) === 'due'
@@ -147,7 +149,10 @@ class PageSelector {
   readonly #deferredPositions = new Set<number>()
   #selected = 0
   #bytes = 0
-  /** The position of the first dead letter that does not fit into this page of the redrive, which is one commit of home. */
+  /**
+   * A redrive handles dead letters in pages, with one commit of home per page. This is the position of the first dead
+   * letter that does not fit into the current page.
+   */
   #endPosition = Number.POSITIVE_INFINITY
 
   constructor(limits: Limits, backlog: Backlog, listed: readonly ListedDeadLetter[]) {
@@ -191,8 +196,9 @@ class PageSelector {
     if (state !== 'held' && (state !== 'free' || (this.#selectedByKey.get(key) ?? 0) * 2 >= keyParkedMax))
       return `Commands of the key ${JSON.stringify(key)} are parked. The key's dead letters are not redriven until the parked commands are applied.`
     const waiting = admission.inHome + admission.inQueue
-    // The commands of a key that a dead letter blocks stay parked. Count the backlog twice for such a key, so that each page of
-    // redriven dead letters does not take half of the remaining capacity again.
+    // Each page of redriven dead letters may use half of the remaining capacity for waiting commands. If a dead letter blocks the
+    // key, its redriven commands stay parked, and successive pages would keep taking half of what is left. Count the waiting
+    // commands twice for such a key to prevent that.
     const weight = state === 'held' ? 2 : 1
     const isOverHalf =
       (this.#selected + 1) * 2 > waitingCommandsMax - waiting * weight ||

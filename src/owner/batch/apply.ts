@@ -59,9 +59,9 @@ export type ApplyContext = BatchContext &
   }
 
 /**
- * Where the commands of a batch come from. A batch of parked commands does not wait for its keys to be unblocked,
- * because only those commands themselves block the keys. With 'parked-as-suspects', home stores the commands as
- * suspects until their batch commits.
+ * Where the commands of a batch come from: memory, or the parked commands in home. A batch of parked commands runs
+ * although its keys are blocked, because those same commands are what blocks the keys. With 'parked-as-suspects', home
+ * stores the commands as suspects until their batch commits.
  */
 export type BatchOrigin = 'memory' | 'parked' | 'parked-as-suspects'
 
@@ -189,14 +189,14 @@ async function applyPart(
       } else {
         if (!backedOff) reportRetry(definition.name, ready.length, 'split', cause)
         const half = Math.ceil(remaining.length / 2)
-        // The batch is split in half. Commit the retry decision of each failed command with the half that contains the command's
-        // position, because the decision may block the command's key.
+        // The batch is split in half. Each failed command is to be parked or to become a dead letter. Commit that result with the
+        // half that contains the command's position, because the result may block the command's key.
         const middle = (remaining[half] as Command).entry.position
         const earlier = failed.filter(({ entry }) => entry.position < middle)
         const later = failed.filter(({ entry }) => entry.position >= middle)
         await applyPart(shared, remaining.slice(0, half), earlier, outage.forFirstHalf())
-        // If the first half of the split batch has blocked the key of a failed command in the second half, discard the retry
-        // decision of that command. The command runs again later.
+        // The first half of the split batch may have blocked the key of a failed command in the second half. In that case,
+        // discard the plan to retry that command or make it a dead letter. The command runs again later.
         const behind = later.flatMap(({ command }) => (shared.blocked.has(command.entry.key) ? [command] : []))
         remaining = [...remaining.slice(half), ...behind].sort((a, b) => a.entry.position - b.entry.position)
         failed = later.filter(({ entry }) => !shared.blocked.has(entry.key))

@@ -27,8 +27,8 @@ import type { TableSchemas } from '../tables/schemas.ts'
 import type { ConstraintViolations } from '../failures/constraint-violations.ts'
 
 /**
- * The minimum timeout of the probe for a stalled server, in milliseconds. A server is not stalled if it responds to
- * other requests within this time or within a quarter of the handler's timeout.
+ * The minimum timeout of the probe that checks whether a database server has stalled, in milliseconds. The server has
+ * not stalled if it responds to the probe within this time or within a quarter of the handler's timeout.
  */
 const stallProbeMsMin = 100
 
@@ -73,7 +73,10 @@ export interface HandlerResults {
   readonly outcomes: Map<Command, StoredOutcome>
   /** The emitted events in order, for each command that emitted any. */
   readonly events: Map<Command, readonly StoredEvent[]>
-  /** The retry decisions for commands that failed individually, without failing the batch. */
+  /**
+   * The commands that failed individually without failing the batch. Each entry says whether its command is retried or
+   * gets its final outcome.
+   */
   readonly failed: RetryDecision[]
   /** The commands that must wait because an earlier command of their key has failed. */
   readonly keyBlocked: Command[]
@@ -104,9 +107,9 @@ export interface AttemptState extends HandlerContext {
    */
   remainingSegments: (readonly Command[])[]
   /**
-   * Commands that violated a constraint while running ahead of earlier commands, and the later commands of their keys.
-   * They are deferred until the rest of the batch has run, and then run in order of position, so that no command is
-   * deferred twice.
+   * Commands that ran before earlier commands of the batch and violated a constraint, together with all later commands
+   * that have the same keys. They are deferred until the rest of the batch has run. They then run in their original
+   * order, so that no command is deferred twice.
    */
   deferred: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }
@@ -211,8 +214,8 @@ export function recordFailure({ results, waitingKeys }: AttemptState, retryDecis
 }
 
 /**
- * Records the outcome, the invalidated cache keys and the events of a handler's decision. Throws 'result-invalid',
- * 'cache-key-invalid', 'topic-unknown' or 'message-invalid'.
+ * Records the outcome, the invalidated cache keys and the events of a command that its handler has accepted or
+ * rejected. Throws 'result-invalid', 'cache-key-invalid', 'topic-unknown' or 'message-invalid'.
  */
 export function recordDecision(
   { results, limits, topics }: AttemptState,

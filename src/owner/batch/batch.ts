@@ -35,14 +35,14 @@ export interface BatchPlan {
   /** The commands to park because their keys are blocked. A command that already has an outcome is not parked. */
   readonly keyBlocked: readonly Command[]
   /**
-   * For each command that failed in an earlier attempt of this batch, the decision whether to retry it later. These
-   * commands are not applied again in this batch. A decision is discarded if home already knows the command's id,
-   * because the command may have failed before its id was looked up.
+   * For each command that failed in an earlier attempt of this batch, whether it is to be retried later. These commands
+   * are not applied again in this batch. An entry is discarded if home already knows the command's id, because the
+   * command may have failed before its id was looked up.
    */
   readonly failed: readonly RetryDecision[]
   /**
-   * The commands to postpone. They are parked like the commands in `keyBlocked`, but each of them also blocks its own
-   * key for a limited time.
+   * The commands to postpone. They are parked like commands whose keys are already blocked (`keyBlocked`), but each of
+   * them also blocks its own key for a limited time.
    */
   readonly toPostpone: readonly Command[]
   readonly snapshots: BatchInputs['snapshots']
@@ -71,7 +71,10 @@ export interface BatchResult {
   readonly parked: readonly { readonly command: Command; readonly entry: Entry }[]
   readonly blocked: BatchRecord['blocked']
   readonly dead: BatchRecord['dead']
-  /** The retry decisions from which `blocked` and `dead` were derived. */
+  /**
+   * For each failed command, whether it is retried or becomes a dead letter. The blocked keys (`blocked`) and the dead
+   * letters (`dead`) were derived from this list.
+   */
   readonly retryDecisions: readonly RetryDecision[]
   /** The keys of the cached query results that must be dropped before the outcomes are sent. */
   readonly invalidated: ReadonlySet<string>
@@ -142,8 +145,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     context.stalls.enterPhase('commit')
     const commitStartedAt = performance.now()
     const record = recordOf(context.backlog.position, plan, { results, outcomes, parked: [...parked.values()], retryDecisions })
-    // Leave out commands whose id already had an outcome. Such a command may be a different command that reuses the id, which is
-    // detected only when its caller gets the reply.
+    // Do not advance the log's read position past commands whose id already had an outcome. Such a command may be a different
+    // command that reuses the id, which is detected only when its caller gets the reply.
     const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
     crashPoint('apply.before-commit')
     const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record })
@@ -196,7 +199,7 @@ function databasesOf(commands: readonly Command[]): string[] {
 interface LookupResult {
   /** The commands to apply. */
   readonly fresh: Command[]
-  /** The decisions about retrying failed commands that are still valid after the commands' ids were looked up in home. */
+  /** The failed commands that still need to be retried or to become dead letters, now that their ids have been looked up in home. */
   readonly failed: RetryDecision[]
   /** The commands to park behind their blocked keys. */
   readonly waiting: Command[]
@@ -236,8 +239,8 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
     }
   }
   const stillFailed: Command[] = []
-  // The keys that a failed command would have blocked, had its retry decision not been discarded. The commands that were held
-  // back behind the failed command must block these keys instead.
+  // The keys that are no longer blocked by their failed command, because home already knew that command's id and the failure was
+  // discarded. The commands that were held back behind the failed command must block these keys instead.
   const unblocked = new Set<string>()
   for (const retryDecision of failed) {
     classify(retryDecision.command, stillFailed)
@@ -284,8 +287,8 @@ async function inputsOf(
 }
 
 /**
- * Keeps the failures of each key up to the first failure that blocks the key. Later failed commands of that key are
- * returned in `behind`. They are parked, and run again later.
+ * For each key, returns its failed commands in order, up to the first one whose failure blocks the key. Later failed
+ * commands of that key are returned separately in `behind`. They are parked, and run again later.
  */
 function firstFailurePerKey(failed: readonly RetryDecision[]): { retryDecisions: RetryDecision[]; behind: Command[] } {
   const blockedKeys = new Set<string>()

@@ -1,4 +1,4 @@
-/** Verifies that a handler has returned a valid decision to accept or reject its command. */
+/** Verifies that a handler has returned a valid result that accepts or rejects its command. */
 import { inspect } from 'node:util'
 import type { Decision } from '../../app/command.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -7,7 +7,7 @@ import { isThenable } from '../../std/async/thenable.ts'
 /** The maximum number of characters of an invalid handler result that an error message quotes. */
 const quotedResultMax = 200
 
-/** Returns the handler's result if it is a valid decision. Otherwise throws 'decide-invalid'. */
+/** Returns the handler's result if it is a valid acceptance or rejection of the command. Otherwise throws 'decide-invalid'. */
 export function validateDecision(command: string, result: Decision): Decision {
   const valid =
     typeof result === 'object' &&

@@ -79,8 +79,8 @@ export async function callHandlers(
   costs.start(batch, segments)
   try {
     for (let commands = nextSegment(attempt); commands !== undefined; commands = nextSegment(attempt)) {
-      // A handler has swallowed a database error. Stop here: the next savepoint would attribute the error to its own command, and
-      // the batch would continue with the earlier work half done.
+      // A handler has swallowed a database error. Stop here. Otherwise the error would be blamed on the command in the next
+      // savepoint, and the batch would continue with the earlier handler's work half done.
       if (batch.failure !== null) throw new HandlerFailed(batch.failure)
       try {
         await (commands[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(attempt, commands)
@@ -106,8 +106,8 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
     if (violations.hasFailed(first)) await decideInParts(attempt, segment.commands, handlers, null)
     else await decideSegment(attempt, segment, handlers)
   } catch (error) {
-    // This attempt to apply the batch is lost. Make the next attempt use savepoints, so that it finds all failing commands within
-    // one transaction.
+    // This attempt to apply the batch has failed. Make the next attempt use savepoints, so that it finds all failing commands
+    // within one transaction.
     if (violationOf(batch.failure) === null && canUndo(attempt, error)) violations.guard([first], null)
     throw error
   }
@@ -155,8 +155,8 @@ async function decideInParts(
   if (segmentFailure.violation === null && segmentFailure.culprit !== null) {
     const { culprit, error } = segmentFailure
     const index = commands.indexOf(culprit)
-    // Apply the earlier commands first. If one of them also fails, the command that failed originally saw a state that is never
-    // committed, so it must run again.
+    // First apply the commands that precede the failed command. If one of them fails too, the failed command has seen a state
+    // that will never be committed, so it must run again.
     if (await decideInParts(attempt, commands.slice(0, index), handlers, null))
       recordFailure(attempt, decideRetry(culprit, error, attempt.limits))
     else await decideInParts(attempt, [culprit], handlers, null)

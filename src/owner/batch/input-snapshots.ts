@@ -32,7 +32,8 @@ const depthMax = 256
 
 /**
  * The objects in command inputs that contain more than `smallItemsMax` items, including nested items. If such an object
- * appears in another input, it is a constant of the app, and is too large to include in every command's input snapshot.
+ * also appears in another command's input, it must be a constant of the app. It is too large to include in the snapshot
+ * that is taken of every input before its handler runs.
  */
 const largeObjects = new WeakSet<object>()
 const smallItemsMax = 512
@@ -50,8 +51,9 @@ export class InputSnapshot {
   }
 
   /**
-   * Returns the input as it was when the snapshot was taken. Objects that are reused instead of copied are added to
-   * `borrowed`; see `withBorrowedInputs`.
+   * Returns the command's input as it was when the snapshot was taken. Unchanged objects in the input are reused
+   * instead of copied, and are added to `borrowed` so that later changes to them can be undone (see
+   * `withBorrowedInputs`).
    */
   restore(borrowed?: BorrowedObjects): ValidatedInput {
     const copies = new Map<unknown, object>()
@@ -78,8 +80,9 @@ export class InputSnapshot {
   }
 
   /**
-   * Also copies every object that contains a copied object. The snapshot lists children after their parents, except for
-   * a child with two parents, so one reverse pass over the snapshot may not be enough.
+   * Also copies every object of the input that contains an already copied object. The input's snapshot normally lists
+   * an object after the object that contains it. An object with two parents may be listed before one of them, so one
+   * reverse pass over the snapshot may not be enough.
    */
   #copyParents(copies: Map<unknown, object>): void {
     const childrenFirst = [...this.#contents].reverse()

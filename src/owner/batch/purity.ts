@@ -24,10 +24,11 @@ export function snapshotState(state: unknown): Buffer | null {
 }
 
 /**
- * Returns the indexes of the rejected commands that changed the state, or an empty list if there are none.
+ * Returns the indexes of the commands for which `decide` modified the app's state although it rejected the command.
+ * Returns an empty list if there are none.
  *
  * `decide(state, index)` decides the command at `index` on the given state, and returns true if the command is
- * accepted. `accepted[index]` is the result of the original decision.
+ * accepted. `accepted[index]` is the result of the original call for that command.
  */
 export function impureRejections(
   before: Buffer,
@@ -45,8 +46,8 @@ export function impureRejections(
     if (end?.equals(serialize(replayed)) === true) return []
     if (isDeepStrictEqual(replayed, after)) return []
   } catch {
-    // The deserialized copy of the state has lost its prototypes, so decide() may throw on it. The check of each rejected command
-    // below then fails in the same way, and reports nothing.
+    // The deserialized copy of the state has lost its prototypes, so decide() may throw on it. The code below, which checks
+    // whether each rejected command changed the state, then fails in the same way and reports nothing.
   }
   return findImpure(deserialize(before), accepted, decide)
 }

@@ -52,8 +52,8 @@ export async function runInSavepoints(
     } catch (error) {
       closeHandles()
       const backedOff = contention.recordIfConflict(batch.failure, [command])
-      // No work has been done yet, so restart the batch and let it wait for the row lock. Otherwise every command would fail to
-      // lock the same row.
+      // The batch's first command found a row locked. No work has been done yet, so restart the batch and let it wait for the row
+      // lock. Otherwise every command would fail to lock the same row.
       if (backedOff && index === 0 && results.outcomes.size === 0 && contention.mayWaitForLocks) throw error
       // The batch cannot continue if the storage itself has failed, or if a handler has timed out and may still be using the transaction.
       if (isStorageError(batch.failure)) throw error

@@ -17,8 +17,8 @@ const spanMs = 600_000
 const spanCount = 3
 export const recentMs = spanCount * spanMs
 /**
- * The forecast assumes that the traffic of the last outcome retention period will repeat if the recent command rate is
- * at most this many times the rate of one period ago.
+ * The forecast compares the recent command rate with the rate one outcome retention period ago. If their ratio is at
+ * most this factor, the forecast assumes that the traffic of that period will repeat.
  */
 const repeatsFactorMax = 1.1
 /** The number of future points in time, spread over one outcome TTL, for which the number of stored outcomes is forecast. */

@@ -29,7 +29,7 @@ export interface Usage {
   readonly max: number
   /** The usage of the resource at or above which the owner reports that the resource's limit is near. */
   readonly warnsFrom: number
-  /** The number of stored outcomes at which the resource runs out. Set only for a resource that outcomes consume. */
+  /** The number of stored outcomes at which this resource, such as disk space, runs out. Set only for a resource that outcomes consume. */
   readonly outcomesAtMax?: number
   /** The time until the resource reaches its limit even if no further outcomes are stored, in milliseconds. */
   readonly reachedInMs?: number
@@ -118,7 +118,7 @@ export const capacityLimits: readonly CapacityLimit[] = [
       if (space === null) return null
       const max = space.usedBytes + space.leftBytes
       const warnsFrom = Math.max(max * diskWarnShare, max - plentyBytes(space.homeBytes))
-      // Logs and other files cannot use the free pages inside home's database file.
+      // The free pages inside home's database file are not available to other files on the disk, such as log files.
       const freeBytes = space.leftBytes - space.reusableBytes
       const leftBytes = freeBytes < Math.min(logBytes, max - warnsFrom) ? freeBytes : space.leftBytes
       const permanentGrowth = permanentBytesPerMs > 0 && { reachedInMs: leftBytes / permanentBytesPerMs }

@@ -20,8 +20,8 @@ import { type CapacityLimit, capacityLimits, type CapacitySnapshot, type Usage }
 import { TimeSeries } from './time-series.ts'
 
 /**
- * How long before a limit is predicted to be reached the warning starts. It is long enough that a warning from the
- * evening can be read the next morning.
+ * A warning starts when a capacity limit is predicted to be reached within this time. The time is long enough that a
+ * warning from the evening can be read the next morning.
  */
 const warnsAheadMs = 12 * 3_600_000
 /**
@@ -33,8 +33,9 @@ const dayMs = 86_400_000
 /** The shortest period over which the permanent growth of home is measured. Growth over a shorter period may come from a single spike. */
 const permanentGrowthMsMin = 3 * 3_600_000
 /**
- * If the number of outcomes grows by more than this fraction during a measurement, their disk space cannot be
- * distinguished from the permanent growth of home, which comes from rows that never expire.
+ * The largest fraction by which the number of outcomes may grow while the permanent growth of home (from rows that
+ * never expire) is measured. Beyond that, the disk space of the new outcomes cannot be distinguished from the permanent
+ * growth.
  */
 const steadyShareMax = 0.05
 /**
@@ -63,7 +64,10 @@ export class CapacityMonitor {
   readonly #kind: HomeKind
   readonly #forecast: OutcomeForecast
   readonly #homeBytes: TimeSeries
-  /** The size of home and the number of outcomes over a whole day, so that the quiet nights are included. */
+  /**
+   * The history of home's size and of the number of outcomes. It covers a whole day, so that it includes the night
+   * hours with little traffic.
+   */
   readonly #day: { readonly bytes: TimeSeries; readonly outcomes: TimeSeries; readonly since: number }
   readonly #nearLimits = new Set<CapacityLimit>()
   #space: HomeSpace | null
@@ -102,8 +106,8 @@ export class CapacityMonitor {
   }
 
   /**
-   * A finding that says whether this machine is large enough for the rate that the default options are designed for,
-   * regardless of the current rate.
+   * A `headrace doctor` finding that says whether this machine can sustain the command rate that the default options
+   * are designed for. The current rate does not affect the finding.
    */
   get sustainableRateFinding(): Finding {
     const { admission, limits, memory } = this.#sources

@@ -50,7 +50,7 @@ export function checkSustainableRate(machine: Machine, limits: Pick<Limits, 'out
   return finding('room', 'info', found, undefined, { perSecond: Math.floor(perSecond), lacks: shortfalls.map(({ name }) => name) })
 }
 
-/** Checks the sustainable rate of a standby node, because a standby may become the owner. */
+/** Checks which command rate the machine of a standby node can sustain, because a standby may become the owner. */
 export const checkStandbyRate = (limits: Limits): Finding =>
   checkSustainableRate({ home: 'postgres', memoryBytes: memoryBytes(), diskBytes: null }, limits)
 

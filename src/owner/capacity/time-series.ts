@@ -7,7 +7,7 @@ const stepsMax = 360
 
 export class TimeSeries {
   readonly #stepMs: number
-  /** The value at each time step. The last value belongs to the time `#stepAt`. */
+  /** The recorded value at each step of the time series. The last value is the value at the time `#stepAt`. */
   readonly #values: number[]
   #stepAt: number
   #last: { readonly at: number; readonly value: number }

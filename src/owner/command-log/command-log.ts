@@ -59,9 +59,9 @@ export class CommandLog {
   #problemSince: number | null = null
   #isBackingOff = false
   /**
-   * The time up to which the log has finished redelivering messages. It is a past value of the log reader's
-   * `settledAt`, and is adopted only after home has committed its progress past all log entries that had been read by
-   * then.
+   * The log has finished redelivering the messages that it delivered before this time. This is a delayed copy of the
+   * log reader's `settledAt`. A value is copied only after home has committed read positions beyond all log entries
+   * that had been read when the value was observed.
    */
   #settledAt: number | null = null
   #settling: { readonly at: number; readonly serial: number } | null = null
@@ -174,7 +174,7 @@ export class CommandLog {
       const reader = await this.#lifetime.untilClosed(opening, (unwanted) => unwanted.close())
       this.#reader = reader
       this.#failure = null
-      // Add an empty log entry, so that home records that the log has been connected to, even if the log has no messages.
+      // Track a placeholder log entry, so that home records that the app has connected to the log, even if the log has no messages.
       this.#lanes.add({ entry: { lane: '', position: '', message: null }, serial: 0, isDone: true, deadEvent: null })
       this.#backlog.wake()
       if (this.#lifetime.isClosed) await reader.close()

@@ -122,8 +122,8 @@ export class LogEventPublisher {
 
   async #open(topic: string): Promise<TopicWriter> {
     const engine = this.#topics.get(topic) as LogEngine
-    // Also check the ownership before opening the writer. Otherwise an owner that has been replaced would fence its successor on
-    // every attempt.
+    // Check that this node still owns home before opening the log writer, as well as afterwards. Otherwise an owner that has been
+    // replaced would fence its successor on every attempt.
     await this.#assertOwnership()
     const writer = await this.#lifetime.untilClosed(engine.writer({ app: this.#app, topic }), (unwanted) => unwanted.close())
     try {
@@ -151,8 +151,9 @@ export class LogEventPublisher {
 const logEventOf = ({ key, id, headers, body }: QueuedEvent): LogEvent => ({ key, id, headers: JSON.parse(headers), body })
 
 /**
- * Returns the events that the last receipt lists as published, and removes them from the receipt. The receipt's last
- * event is always sent last, so the receipt is discarded once that event has been seen.
+ * Returns those of the given events that the last receipt lists as published, and removes them from the in-memory copy
+ * of the receipt. The receipt's last event is always sent last, so the copy is discarded once that event has been among
+ * the given events.
  */
 function takeAlreadyPublished(topicWriter: TopicWriter, events: readonly QueuedEvent[]): QueuedEvent[] {
   const { published } = topicWriter

@@ -30,13 +30,13 @@ import type { LaneProgress, TrackedEntry } from './lane-progress.ts'
 import { commandOf, deadEventOf } from './message.ts'
 
 /**
- * When the messages that wait for a retry of a failed validation exceed this many bytes, the owner stops reading the
- * log lanes that they came from.
+ * Log messages whose validation has failed wait for a retry. When their total size exceeds this many bytes, the owner
+ * stops reading the lanes that they came from.
  */
 const pauseBytesMin = 1024 ** 2
 /**
- * How often to check whether the backlog has capacity for more commands from the log, in milliseconds. Polling finds
- * the capacity that is freed by anything other than a finished command from the log.
+ * How often to check whether the backlog has capacity for more commands from the log, in milliseconds. Polling is
+ * needed because capacity is not only freed when a command from the log finishes.
  */
 const capacityPollMs = 20
 /** The minimum time between two warnings about messages that are not valid commands, in milliseconds. */
@@ -48,7 +48,7 @@ export interface IntakeDependencies {
   readonly lanes: LaneProgress
   readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
-  /** Returns true if no outcome can expire until more of the log has been read. */
+  /** Returns true if the expiry of outcomes is suspended until more of the command log has been read. */
   readonly retainsOutcomes: () => boolean
   /** Aborts when the owner stops reading commands from the log. */
   readonly stopped: AbortSignal
@@ -73,7 +73,8 @@ class IncomingEntry implements TrackedEntry, Caller {
     return this.entry.message as LogMessage
   }
 
-  // `DeferredMessages` reads these properties. It uses the lane as the key that orders messages.
+  // `DeferredMessages`, which holds back messages that must wait for a retry, reads these properties. The message's lane serves
+  // as the key by which it keeps messages in order.
   get key(): string {
     return this.entry.lane
   }
@@ -129,9 +130,9 @@ export class LogIntake {
   }
 
   /**
-   * The log lanes that must not be read for now, because the messages that are held back for another validation attempt
-   * take up too many bytes. Below that limit reading continues, because later messages show whether validation fails
-   * for all messages or only for one.
+   * The log lanes that must not be read for now. A lane is listed if it has messages that wait for another validation
+   * attempt, and all such messages together exceed `pauseBytesMin` bytes. Below that limit reading continues, because
+   * later messages show whether validation fails for all messages or only for one.
    */
   get paused(): ReadonlySet<string> | undefined {
     return this.#heldBack.bytes > pauseBytesMin ? this.#heldBack.keys : undefined
@@ -225,7 +226,8 @@ export class LogIntake {
       await this.#check(message, command)
       this.#checks.recordSuccess(command.command, message.id)
     } catch {
-      // Ignore the error. This message was validated only as a test, and its failure says nothing about the other messages.
+      // Ignore the error. This message was validated only to test whether validation works, and its failure says nothing about
+      // the other messages.
     }
   }
 
@@ -268,8 +270,8 @@ export class LogIntake {
   }
 
   /**
-   * Turns a refused message into a dead event, unless home already has the same command. During the lookup, the message
-   * counts as an in-flight command. Never rejects.
+   * Turns a log message whose command was refused into a dead event, unless home already has the same command. While
+   * home is being checked, the message counts as an in-flight command. Never rejects.
    */
   async #setAsideUnlessRepeat(incoming: IncomingEntry, command: CommandMessage, reason: HeadraceError): Promise<void> {
     this.#inFlight += 1

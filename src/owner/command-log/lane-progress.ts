@@ -23,7 +23,10 @@ export interface TrackedEntry {
 /** The log progress that one commit of home must store: read positions and dead events. */
 export interface LogRecord<Passed = void> {
   readonly record: Pick<BatchRecord, 'positions' | 'setAside'>
-  /** Call this when the commit that stores this log progress is on disk, and before requesting the `LogRecord` for the next commit. */
+  /**
+   * Call this when the commit that stores this progress in reading the log is on disk, and before requesting the
+   * progress (`LogRecord`) for the next commit.
+   */
   committed(): Passed
 }
 
@@ -34,7 +37,7 @@ export class LaneProgress {
    */
   readonly #lanes = new Map<string, Deque<TrackedEntry>>()
   readonly #positions: Map<string, string>
-  /** True if home has never stored read positions, not even an empty set. */
+  /** True if home has never stored the positions up to which the log was read, not even an empty set of positions. */
   #isNew: boolean
   /** The number of entries that have been read from the log. */
   serial = 0
@@ -64,7 +67,10 @@ export class LaneProgress {
     return false
   }
 
-  /** The serial number of the first log entry that the committed read positions do not cover yet. They cover all earlier entries. */
+  /**
+   * The serial number of the first log entry that the read positions stored in home have not passed yet. These
+   * positions are past all earlier entries.
+   */
   get firstSerial(): number {
     let first = this.serial + 1
     for (const lane of this.#lanes.values()) first = Math.min(first, lane.peek()?.serial ?? first)

@@ -9,7 +9,7 @@ export class AckProgress {
   readonly #done = new Set<number>()
   #ackPosition = 0
 
-  /** The number of messages from the first unfinished message to the newest message. */
+  /** The number of messages in the range from the partition's first unfinished message to its newest message. */
   get span(): number {
     return this.#begun.length
   }

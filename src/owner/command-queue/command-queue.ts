@@ -73,7 +73,10 @@ export class CommandQueue {
   /** True once the warning has been logged that another process holds partitions of the command topic. */
   #hasWarnedOfForeignLease = false
   readonly #unavailability = new SustainedFailure()
-  /** The reason why the current or the last depth poll has no result. Null if the last poll succeeded and no poll is in flight. */
+  /**
+   * The reason why the current or the last query for the command queue's depth has no result. Null if the last query
+   * succeeded and none is in flight.
+   */
   #pollFailure: string | null = null
   /** The kind of storage fault that made the last depth poll fail, or null. */
   #pollFault: StorageFault | null = null
@@ -161,7 +164,8 @@ export class CommandQueue {
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     const { id, key, digest } = checked
     const isBlocked = this.#backlog.isBlocked(key)
-    // A command that was sent to a previous owner is not refused because of a blocked key. The same rule applies without a queue.
+    // A resent command, which a previous owner may have received, is not refused because of a blocked key. The same rule applies
+    // to an app without a command queue.
     const keyRefusal = isBlocked && !message.again ? this.#backlog.keyRefusal(key, this.#inFlight.expectedParkedCount(key)) : null
     const refusal = keyRefusal ?? this.#backlog.admission.refusal(message.input.length)
     if (refusal !== null) throw refusal
@@ -249,8 +253,8 @@ export class CommandQueue {
 
   async #close(): Promise<void> {
     await Promise.all([this.#sharedPartition.close(), ...this.#partitions.map((partition) => partition.close())])
-    // Close the producer and the intake of queue messages last, because a message that a partition has received may still be in
-    // the process of being forwarded to another partition.
+    // Close the producer and the handler of delivered messages (the intake) last. They may still be forwarding a message from one
+    // partition to another.
     await Promise.all([this.#producer.close(), this.#intake.close()])
   }
 
@@ -282,7 +286,7 @@ export class CommandQueue {
       this.#depths = counts.map(({ depth: own }) => own)
       onDepths((partition) => this.#depths[partition])
     } catch (error) {
-      // Keep the depths from the last successful poll.
+      // Keep the partition depths (numbers of queued messages) from the last successful poll.
       this.#pollFault = storageFaultOf(error)
       this.#pollFailure = `The command queue is unavailable: ${errorMessage(error)}`
     }

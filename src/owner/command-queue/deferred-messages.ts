@@ -17,8 +17,8 @@ export interface DeferredMessagesContext<Message> {
   /** Admits a message from the command queue for processing by the owner. Rejects if the message cannot be admitted yet. */
   readonly admit: (message: Message) => Promise<void>
   /**
-   * Validates a later message without admitting it, to find out whether it fails in the same way as the first message
-   * that is waiting for a retry.
+   * Validates a message that is held back behind a failing message, without passing it on for processing. This shows
+   * whether both messages fail in the same way.
    */
   readonly probe: (message: Message) => Promise<void>
   /** Returns the id under which `has` finds a message. If omitted, messages are not indexed by id. */
@@ -28,7 +28,7 @@ export interface DeferredMessagesContext<Message> {
 export class DeferredMessages<Message extends DeferrableMessage> {
   readonly #context: DeferredMessagesContext<Message>
   readonly #byKey = new Map<string, Deque<Message>>()
-  /** The number of deferred messages with each id. */
+  /** For each id, the number of messages that are held back because they cannot be admitted yet. */
   readonly #countById = new Map<string, number>()
   /** The approximate size of all messages that are held back because they cannot be admitted yet, in bytes. */
   bytes = 0

@@ -1,10 +1,10 @@
 /**
  * Provides the events in home as a feed for the relay.
  *
- * Reading runs on the thread that applies commands, so home is read only once, from the first event to the newest. Each
- * topic buffers its first events in memory. When a buffer is full, the topic's further events stay in home, and are
- * read again later from where the buffer ended. A backlog of such topics is skipped without being read, so that it does
- * not delay the other topics after a start.
+ * Reading runs on the thread that applies commands, so all topics share a single scan of home, from the first event to
+ * the newest. Each topic buffers its first events in memory. When a buffer is full, the topic's further events stay in
+ * home, and are read again later from where the buffer ended. The shared scan skips a backlog of events whose topics
+ * have full buffers, so that this backlog does not delay the other topics after a start.
  */
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { Feed, FeedPage, RefusedItem } from '../../queue/outbox/feed-contract.ts'
@@ -39,7 +39,10 @@ export class EventFeed implements Feed<QueuedEvent> {
   readonly #declared: ReadonlySet<string>
   readonly #onCountChange: EventCountListener
   readonly #buffers = new Map<string, TopicBuffer>()
-  /** The redriven events for which the read position of their topic's in-memory buffer has not been moved back yet. */
+  /**
+   * The events that were redriven since the last page of events was read. Their topics' in-memory buffers must still be
+   * rewound, so that these events are read from home again.
+   */
   readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
   /** The number of the last event that was read from home. */
   #lastRead = 0
@@ -119,8 +122,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   }
 
   /**
-   * Skips the events in home of topics whose buffer is full, because those events are read again later anyway. Returns
-   * true if there may be more events to skip.
+   * Advances the read position past events in home whose topic has a full in-memory buffer, because those events are
+   * read again later anyway. Returns true if there may be more events to skip.
    */
   async #skipBacklog(): Promise<boolean> {
     const topics = [...this.#buffers].flatMap(([topic, { rereadAfter }]) => (rereadAfter === null ? [] : [topic]))
@@ -150,8 +153,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   }
 
   /**
-   * Empties a topic's buffer, so that the topic is read again from event `n`, or from its first buffered event if that
-   * event is earlier.
+   * Empties a topic's in-memory event buffer, so that the topic's events are read from home again. Reading restarts at
+   * event `n`, or at the first buffered event if that event is earlier.
    */
   #rewind(buffer: TopicBuffer, n: number): void {
     if (n > this.#lastRead) return

@@ -19,7 +19,7 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import { LogEventPublisher } from '../command-log/event-publisher.ts'
 import { type EventCountListener, EventFeed, type EventHome } from './event-feed.ts'
 
-/** The longest time that startup waits for the topics to be declared before commands are applied, in milliseconds. */
+/** The longest time that startup waits for the event topics to be declared, in milliseconds. Commands are applied only after this wait. */
 const declareMsMax = 2_000
 /** The longest time that `close` waits for a home that does not respond, in milliseconds. */
 const closeMsMax = 500

@@ -43,7 +43,10 @@ export class InFlightCommands {
   readonly #unconfirmed = new Map<number, { readonly partition: number; readonly confirmed: number }>()
   /** How many messages the queue has confirmed, by partition. */
   readonly #confirmed: number[] = []
-  /** The key of each command that was published while its key was blocked, by id hash, and the number of such commands per key. */
+  /**
+   * For the commands that were published to the command queue while their key was blocked: the first map gives each
+   * command's key by the hash of its id, and the second counts these commands per key.
+   */
   readonly #blockedKeys = new Map<number, string>()
   readonly #countByKey = new Map<string, number>()
   readonly #duplicateIds = new Set<string>()
@@ -58,8 +61,8 @@ export class InFlightCommands {
   }
 
   /**
-   * Returns true if the queue is known to have stored this command. While the command's caller is still waiting, the
-   * confirmation may be pending, so the result is false.
+   * Returns true if the command queue is known to have stored this command. Returns false while the command's caller is
+   * still waiting, because the queue may not have confirmed the command yet.
    */
   isStored(id: string, digest: string): boolean {
     const hash = hash53(id)
@@ -127,8 +130,8 @@ export class InFlightCommands {
   }
 
   /**
-   * Stops tracking unconfirmed commands whose partition turns out to be empty. Call it before polling the queue depth,
-   * and call the returned function with the result of the poll.
+   * Stops tracking the commands whose publication the queue never confirmed, if their partition turns out to be empty.
+   * Call it before polling the queue depth, and call the returned function with the result of the poll.
    */
   beginDepthPoll(): (depthOf: (partition: number) => number | undefined) => void {
     const arrived = [...this.#unconfirmed].filter(([, { partition, confirmed }]) => this.#confirmedOf(partition) > confirmed)
@@ -158,8 +161,8 @@ export class InFlightCommands {
       // again during the lookup needs another lookup.
       for (const id of ids) this.#duplicateIds.delete(id)
       try {
-        // Look in home's waiting commands before its outcomes, because a command moves from the former to the latter. A command
-        // that is in neither place stays in flight until the queue has delivered it and home has stored it.
+        // Look for the id among home's waiting commands first and among its outcomes second, because a command moves in that
+        // direction. A command that is in neither place stays in flight until the queue has delivered it and home has stored it.
         const waiting = await home.waitingAmong(ids)
         const outcomes = await home.outcomes(ids)
         for (const id of ids) {

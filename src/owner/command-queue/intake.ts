@@ -32,8 +32,8 @@ import { messageHashOf, type QueueWatch } from './poison-messages.ts'
 /** How long a message may wait for capacity in the partition of its key, in milliseconds. After this time it is published again. */
 const forwardMsMax = 3_600_000
 /**
- * The number of messages that may be forwarded to the partition of their key concurrently. Beyond this limit, each
- * message must be forwarded before the next delivered message is handled.
+ * The maximum number of messages that are being forwarded at the same time, each to the partition of its command's key.
+ * Beyond this limit, a message must finish forwarding before the next delivered message is handled.
  */
 const forwardingMax = 2_000
 /**
@@ -64,8 +64,8 @@ export class Intake {
   readonly #validate: MessageValidator
   readonly #validationFailures = new ValidationFailures()
   /**
-   * Moves messages that were published without a key to the partition of their key. If that partition is full, the
-   * messages wait in order.
+   * Moves each message that was published without a message key to the partition that its command's key maps to. If
+   * that partition is full, the messages wait in order.
    */
   readonly #forwarder: TopicProducer
   #forwarding = 0
@@ -121,7 +121,8 @@ export class Intake {
       await this.#validate(message, command)
       this.#validationFailures.recordSuccess(command.command, message.id)
     } catch {
-      // This message was validated only as a probe. Its failure proves nothing about the other messages, so it is not recorded.
+      // This message was validated only to test whether validation works. Its failure proves nothing about the other messages, so
+      // it is not recorded.
     }
   }
 
@@ -134,8 +135,8 @@ export class Intake {
     }
     const { id, key } = checked
     this.#inFlight.begin(id, checked.digest)
-    // A message that was published to the wrong partition is applied from that partition. Waiting for capacity in the correct
-    // partition would keep its own partition from draining.
+    // A command that was published to the wrong partition is applied without being moved. Waiting for capacity in the correct
+    // partition would keep the partition that now holds the command from draining.
     if (message.partition < 0) {
       const forwarded = this.#forward(message, checked, partitionOfKey(key, this.#topic), delivery)
       return this.#forwarding < forwardingMax ? null : forwarded
@@ -173,9 +174,9 @@ export class Intake {
    * Handles a message whose validation has failed. Rejects as long as the failure may be transient, so that the message
    * is retried.
    *
-   * After that, a command that Headrace has already accepted is passed to home, which can store it whatever the problem
-   * is. The command then fails there, or waits for a node that defines it. A message from another program becomes a
-   * dead letter of the queue, unless it duplicates a known command.
+   * Once the failure counts as permanent, a command that Headrace has already accepted is passed to home, which can
+   * store it whatever the problem is. The command then fails there, or waits for a node that defines it. A message from
+   * another program becomes a dead letter of the queue, unless it duplicates a known command.
    */
   async #refuse(message: QueueMessage, command: CommandMessage | null, error: unknown, delivery: Delivery): Promise<void> {
     const refusal = headraceErrorOf(error, 'message-invalid')
@@ -191,7 +192,8 @@ export class Intake {
     const accepted = acceptedCommandOf(message, command)
     if (this.#lifetime.isClosed) return delivery.leave()
     if (accepted === null) {
-      // Later messages proceed while this command is looked up in home, so that many invalid messages share one lookup.
+      // Later messages proceed while home is checked for an earlier copy of this refused command, so that many invalid messages
+      // share one lookup.
       const deadLettering = this.#deadLetterUnlessResend(message, command, refusal, delivery)
       return this.#lookupBytes < lookupBytesMax ? detach(deadLettering) : deadLettering
     }
@@ -219,8 +221,8 @@ export class Intake {
   }
 
   /**
-   * Moves a message whose sender did not know the key to the partition of that key. The original message is
-   * acknowledged once the copy is stored.
+   * Moves a message that was published without a queue key to the partition of its command's key. The original message
+   * is acknowledged once the copy is stored.
    */
   async #forward(message: QueueMessage, checked: ValidatedCommand, partition: number, delivery: Delivery): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#definition.options

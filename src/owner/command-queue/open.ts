@@ -22,7 +22,8 @@ export async function closeEngines({ queue, log = null, events, eventLog = null 
 
 /**
  * Opens both the source of commands and the event relay, or neither. Throws if the command queue cannot be opened. If
- * `isFirst` is true, also throws a permanent error of the event queue.
+ * `isFirst` is true (there is no previous owner and no other node), also throws if the event queue fails with a
+ * permanent error.
  */
 export async function openQueues(dependencies: CommandQueueDependencies, isFirst: boolean): Promise<Queues> {
   const { definition, backlog, home } = dependencies

@@ -23,7 +23,10 @@ import type { CommandPartition } from './partition.ts'
 /** The interval between polls, in milliseconds, and the number of polls without a response after which home counts as unresponsive. */
 const pollMs = 250
 const missedMax = 8
-/** The timeout of the ownership query that is sent to home in addition to the heartbeats, in milliseconds. */
+/**
+ * The timeout of the query that asks home whether this node is still the owner, in milliseconds. This query is sent in
+ * addition to the heartbeats.
+ */
 const readMsMax = 1_000
 
 export class OwnershipCheck {

@@ -39,7 +39,10 @@ export interface CommandPartitionContext {
   readonly retryMaxMs: number
   /** Returns how many more commands currently fit in memory. */
   readonly freeCapacity: () => number
-  /** Returns false while another node may own home, so that the other node can lease the partition. */
+  /**
+   * Returns true if this node may lease the partition. Returns false while another node may own home, so that the other
+   * node can get the lease.
+   */
   readonly mayLease: () => boolean
   /**
    * Adds a message to the backlog, or refuses it because it is not a valid command. Returns a promise only if the work
@@ -56,7 +59,7 @@ export interface CommandPartitionContext {
 
 /** A measurement of how many messages were waiting in a partition. */
 export interface DepthSample {
-  /** The time when the depth was requested from the engine, on the monotonic clock. */
+  /** The time when the partition's queue depth was requested from the engine, on the monotonic clock. */
   readonly requestedAt: number
   /** The number of unacknowledged messages. */
   readonly depth: number
@@ -67,13 +70,14 @@ export interface Delivery {
   /** Aborts when this consumer can no longer process the message. The message will be redelivered. */
   readonly signal: AbortSignal
   /**
-   * Returns true if so many later messages are done, but cannot be acknowledged before this message, that the partition
-   * will soon stop taking messages.
+   * Returns true if the partition's consumer will soon stop fetching messages because of this message. That happens
+   * when too many later messages are done but cannot be acknowledged before this one.
    */
   readonly blocksPartition: () => boolean
   /**
-   * Marks the message as done. Without `refusal`, the commit that finishes or parks the command must be on disk. With
-   * `refusal`, which says why the message is not a valid command, the message becomes a dead letter.
+   * Marks the message as done. If `refusal` is omitted, call this only after the commit that finishes or parks the
+   * command is on disk. If `refusal` is given, it says why the message is not a valid command, and the message becomes
+   * a dead letter.
    */
   end(refusal?: HeadraceError): void
   /** Leaves the message unacknowledged in the queue, to be redelivered after the next start. */
@@ -83,8 +87,8 @@ export interface Delivery {
 /** How long one `take` call waits for messages from the queue before the call is repeated, in milliseconds. */
 const takeWaitMs = 5_000
 /**
- * How long one fetch waits for messages while messages of an earlier lease may still be redelivered, in milliseconds.
- * Replaces `takeWaitMs` during that time.
+ * How long one fetch waits for new messages, in milliseconds, during the period in which the queue may still redeliver
+ * the messages of an earlier lease. It replaces `takeWaitMs` during that period.
  */
 const settlingWaitMs = 100
 /** The maximum number of messages and bytes in one `take` call. */
@@ -92,7 +96,7 @@ const takeMessagesMax = 512
 const takeBytesMax = 1024 ** 2
 /** The partition stops taking messages while the messages that wait for a validation retry exceed this size, in bytes. */
 const deferredBytesMax = 4 * 1024 ** 2
-/** The maximum number of messages from the oldest unfinished message to the newest delivered message. */
+/** The maximum number of messages in the range from a partition's oldest unfinished message to its newest delivered message. */
 const unfinishedMax = 10_000
 /**
  * The maximum number of finished messages that may wait behind a message whose validation is being retried. Beyond this
@@ -133,7 +137,7 @@ interface LeaseSession {
 
 export class CommandPartition {
   readonly #context: CommandPartitionContext
-  /** Closed when the partition stops taking messages. */
+  /** This lifetime ends when the owner stops fetching messages from the partition. */
   readonly #lifetime = new Lifetime()
   /** This lifetime ends when `close` stops waiting for the delivered messages to finish. */
   readonly #draining = new Lifetime()
@@ -152,8 +156,9 @@ export class CommandPartition {
   }
 
   /**
-   * Returns true if the queue partition may contain a command with this id that was accepted before this owner acquired
-   * its current lease on the partition, or whose validation is being retried.
+   * Returns true if the queue partition may contain a command with this id, in one of two cases: the command was
+   * accepted before this owner acquired its current lease on the partition, or the command's validation is being
+   * retried.
    */
   mayContain(id: string): boolean {
     return this.#session === null || !this.#settled || this.#session.deferred.has(id)
@@ -246,7 +251,8 @@ export class CommandPartition {
       if (!lease.lost.aborted) await this.#take(session, taking.signal)
       // Wait for the delivered messages to finish, so that waiting callers get their outcomes before the owner has stopped.
       await this.#waitUntilDrained(session)
-      // Release even a lost lease, because it may still lock out every consumer, including this process.
+      // Release the lease even if this process considers it lost. It may still be in force in the engine, and lock out every
+      // consumer, including this process.
       await lease.release().catch(() => undefined)
     } finally {
       renewal.stop()
@@ -264,9 +270,9 @@ export class CommandPartition {
       const free =
         session.deferred.bytes > deferredBytesMax ? 0 : Math.min(freeCapacity(), takeMessagesMax, unfinishedMax - session.progress.span)
       if (free <= 0) {
-        // A full home may prevent fetching for hours, so check here too whether all messages from before this lease have been
-        // delivered. Waiting `settlingWaitMs` after the last fetch gives the engine time to count the messages that it was
-        // sending.
+        // While home is full, no messages may be fetched for hours. So check here too whether the queue has delivered all
+        // messages that predate the current lease on the partition. Waiting `settlingWaitMs` after the last fetch gives the
+        // engine time to count the messages that it was sending.
         if (performance.now() - takenAt >= settlingWaitMs) this.#updateSettled(session, 0)
         await pause(capacityPollMs, ended)
         continue
@@ -295,11 +301,12 @@ export class CommandPartition {
   }
 
   /**
-   * Marks the partition as settled once all messages that were accepted before this lease have been delivered. These
-   * include the messages that an earlier lease took but did not acknowledge. Either condition is sufficient:
-   * - `take` returns no messages, and the engine has since reported that no other messages are waiting.
-   * - More messages were delivered than were waiting at the start of the lease, plus the number that may have been in
-   *   flight.
+   * Marks the partition as caught up (`#settled`) once all messages that the queue accepted before this lease began
+   * have been delivered. These include the messages that an earlier lease holder fetched but did not acknowledge.
+   * Either condition is sufficient:
+   * - A fetch (`take`) returned no messages, and the engine has since reported that no other messages are waiting.
+   * - The number of delivered messages exceeds the number that were waiting at the start of the lease, plus the number
+   *   that may have been in flight.
    */
   #updateSettled(session: LeaseSession, taken: number): void {
     if (this.#settled) return

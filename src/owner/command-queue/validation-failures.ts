@@ -7,13 +7,13 @@
  * usual retry limit applies.
  */
 /**
- * How long every command with the same name may keep failing validation, in milliseconds. After this time, the queued
- * messages that fail validation are no longer retried.
+ * How long all commands with the same name may fail validation without a single success, in milliseconds. After this
+ * time, the queued messages that fail validation are no longer retried.
  */
 const failingMsMax = 60_000
 
 interface CommandValidations {
-  /** The number of successful validations of this command name since its first validation failure. */
+  /** The number of commands with this name that have passed validation since the first such command failed it. */
   passed: number
   /** The time since which every validation has failed, on the monotonic clock. Null if the last validation succeeded. */
   failingSince: number | null
@@ -22,7 +22,7 @@ interface CommandValidations {
 }
 
 export class ValidationFailures {
-  /** Keyed by command name. Contains only names that have had a validation failure. */
+  /** The validation history of each command name. Contains only names that have had a validation failure. */
   readonly #byCommand = new Map<string, CommandValidations>()
   /** The messages that are failing validation, keyed by message id. */
   readonly #byMessage = new Map<string, { readonly attempts: number; readonly passed: number }>()
@@ -48,7 +48,7 @@ export class ValidationFailures {
     const validations = this.#byCommand.get(command) ?? { passed: 0, failingSince: null, failedAt: now }
     this.#byCommand.set(command, validations)
     const previous = this.#byMessage.get(messageId)
-    // No validation has failed for a long time, so this failure starts a new outage.
+    // No command with this name has failed validation for a long time, so treat this failure as the start of a new outage.
     if (previous === undefined && now - validations.failedAt > failingMsMax) validations.failingSince = null
     validations.failedAt = now
     validations.failingSince ??= now

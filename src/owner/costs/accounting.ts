@@ -12,7 +12,7 @@ export interface Fallback {
     | 'own-write' // The command reads a value that depends on its own write and that only the database can compute, so it runs alone.
     | 'side-effects' // A write may change any row, for example through a trigger, so all rows are read again.
     | 'cascade' // A foreign key cascades a write to other rows, so all rows are read again.
-    | 'two-keys' // One table is declared with different key columns, so all cached rows are read again after a write to it.
+    | 'two-keys' // Commands declare the same table with different key columns, so all cached rows are read again after a write to that table.
     | 'key-comparison' // Only the database can determine which row a key or a condition matches.
     | 'unknown-value' // The command reads a value that the database computed in an earlier command's write.
     | 'dependent-read' // The rows that the command reads depend on an earlier command's write.

@@ -10,8 +10,8 @@ import type { CommandCost, Fallback, RecentCosts } from './accounting.ts'
  */
 const namedMax = 3
 /**
- * `headrace doctor` gives advice on a command once the command has recently taken this many milliseconds in total,
- * which is 5% of a minute.
+ * `headrace doctor` gives advice on speeding up a command once its recent executions have taken this many milliseconds
+ * in total, which is 5% of a minute.
  */
 const adviceMsMin = 3_000
 /**

@@ -3,8 +3,8 @@
  * does not fix such an error, so these commands are not scheduled for a later retry.
  *
  * - A violation is attributed to a command only if the statement ran for that command alone.
- * - A violation is final only after all earlier commands have run, because grouping into segments may move a command
- *   ahead of the command that creates its parent row.
+ * - A violation is final only after all earlier commands have run. A batch groups its commands by kind, which may move
+ *   a command ahead of the command that creates its parent row.
  * - On a database server, the command is first run once more. Another program may have written between the command's
  *   read and its write, and the handler may then decide differently.
  * - `load`, `save` and table commands run without a savepoint until a write is refused. After a refusal, commands with
@@ -26,14 +26,15 @@ import { outcomeOf } from '../outcome.ts'
  */
 const guardedBatches = 16
 /**
- * After a constraint violation, a group with more commands than this is split in half, even if the error names the
- * refused value. Otherwise, if every command were refused, each split would remove only one command and rerun all the
- * rest.
+ * After a constraint violation, a group with more commands than this is split in half, instead of at the command whose
+ * input has the refused value. Otherwise, if every command were refused, each split would remove only one command and
+ * rerun all the rest.
  */
 const searchedCommandsMax = 64
 /**
  * The maximum number of times that a table command is rerun after constraint violations, each on a different value. On
- * MySQL, another program may insert each id that `nextId` returns before the command does.
+ * MySQL, this can happen repeatedly: whenever `nextId` gives the command a new row id, another program may insert that
+ * id first.
  */
 const idRacesMax = 16
 
@@ -83,8 +84,8 @@ export class ConstraintViolations {
     const value = valueKey(violation)
     const refusals = this.#refusals.get(command) ?? 0
     const racesMax = value !== null && command.definition?.options.tables !== undefined ? idRacesMax : 1
-    // If a constraint refused the same value earlier in this batch, the value already existed when this command did its reads.
-    // The violation is then not caused by a concurrent write.
+    // If a constraint refused the same value earlier in this batch, the value was already in the database when this command did
+    // its reads. So the constraint violation was not caused by a concurrent write.
     const isFinal = !violation.mayBeRace || refusals >= racesMax || (value !== null && this.#refusedValues.has(value))
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)

@@ -9,8 +9,8 @@ import { type HandlerCall, failedCalls } from '../../databases/failure-contract.
 import type { HeadraceError } from '../../std/errors/errors.ts'
 
 /**
- * Identifies rows by their keys, or by a SELECT statement. `keepsKeys` is true if the statement needs only the lock of
- * an update that changes no key.
+ * Identifies the rows that a failed statement needed to lock, by their keys or by a SELECT statement. `keepsKeys` is
+ * true if the failed statement needs only the weaker row lock that an update takes when it changes no key.
  */
 export type RowSelector = { readonly keepsKeys: boolean } & (
   | { readonly key: readonly string[]; readonly keys: readonly (readonly SqlValue[])[] }
@@ -57,7 +57,7 @@ const firstTablePattern = new RegExp(String.raw`\b(?:update|into|(?<!\(\s*\w+\s+
 function rowsOfStatement(parts: readonly string[], values: readonly SqlValue[]): Omit<ContendedRows, 'database'> {
   const text = parts.join(placeholder).trim()
   const table = firstTablePattern.exec(text)?.[1]?.replace(/["`]/g, '') ?? null
-  // Reuse only the WHERE condition, because a function in the select list may write.
+  // To build a query that locks the same rows, reuse only the statement's WHERE condition, because a function in its select list may write.
   const [head, target] = updatePattern.exec(text) ?? deletePattern.exec(text) ?? matchLockingSelect(text) ?? []
   if (head === undefined || text.match(/\b(?:select|where|from)\b/gi)?.length !== expectedKeywordCount(text)) return { table, rows: null }
   const condition = text.slice(head.length).replace(/\s(?:returning\s.*|for\s+(?:no\s+key\s+)?update\s*)$/is, '')

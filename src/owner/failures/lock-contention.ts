@@ -28,7 +28,10 @@ import { conflictIn, isClosed, isStorageError } from './retry-policy.ts'
 import type { Stalls } from '../health/stall-tracker.ts'
 import { type RowAccess, createRowAccesses, type RowSelector, type ContendedRows, contendedRowsOf } from './contended-rows.ts'
 
-/** The short lock timeout of a batch that may already hold locks, and how long that timeout applies after a conflict, in milliseconds. */
+/**
+ * After a row lock conflict, a batch that may already hold locks uses a short lock timeout. These are that timeout and
+ * the period for which it applies, in milliseconds.
+ */
 const shortWaitMs = 10
 const backOffPeriodMs = 1_000
 /**
@@ -39,23 +42,28 @@ const backOffPeriodMs = 1_000
 const lockWaitMs = 125
 const missesMin = 2
 /**
- * The lock timeouts for rows that have changed while a command was waiting to lock them. Such a change shows that the
- * queue for their locks is moving. The timeout for several rows is shorter than for one row, because the batch may
- * already hold some of them, and PostgreSQL aborts a deadlocked transaction after one second.
+ * The lock timeouts for rows that have changed while a command was waiting to lock them. Such a change shows that other
+ * transactions are getting and releasing these locks in turn. The timeout for several rows is shorter than for one row,
+ * because the batch may already hold some of them, and PostgreSQL aborts a deadlocked transaction after one second.
  */
 const changingRowsWaitMs = { one: 2_000, several: 800 }
 /**
- * The cooldown after a batch has waited for row locks, as a multiple of the time waited. For rows that are not observed
- * to change, the factor doubles with each consecutive failed wait, up to `cooldownFactorMax`.
+ * After a batch has waited for row locks, no further lock wait is allowed for the time waited multiplied by this
+ * factor. For rows that are not observed to change, the factor doubles with each consecutive failed wait, up to
+ * `cooldownFactorMax`.
  */
 const cooldownFactor = 3
 const cooldownFactorMax = 64
 /**
- * How much of a wait for row locks causes no cooldown (a period in which no further lock wait is allowed), in
- * milliseconds. Splitting the batch and postponing its keys would take just as long.
+ * A wait for row locks is followed by a cooldown, in which no further lock wait is allowed. This many milliseconds of
+ * the wait do not count towards the cooldown, because splitting the batch and postponing its keys would take just as
+ * long.
  */
 const cooldownExemptMs = { perKey: 2 * shortWaitMs, max: 250 }
-/** If only one key has had commands for this many milliseconds, its lock waits delay no other key and need no cooldown. */
+/**
+ * If all commands have had the same key for this many milliseconds, their waits for row locks delay no other key. No
+ * cooldown between those waits is then needed.
+ */
 const singleKeyMs = 5_000
 /**
  * The maximum number of attempts in which a batch waits for locked rows before the batch is split. This lets a batch
@@ -64,10 +72,13 @@ const singleKeyMs = 5_000
 const lockAttemptsMax = 2
 /** The state that tracks contention for row locks is reset after this many milliseconds without a lock conflict. */
 const resetAfterMs = 60_000
-/** The maximum number of keys for which a lock wait is scheduled, and of row digests that are stored to detect changes to locked rows. */
+/**
+ * Limits the size of two collections: the keys whose next attempt will wait for a row lock, and the row digests that
+ * are stored to detect changes to locked rows.
+ */
 const keysMax = 10_000
 
-/** The row locks that the next attempt of a key's commands waits for. */
+/** Describes the row locks that the commands of one key will wait for in their next attempt. */
 interface LockRequest {
   readonly first: (ContendedRows & { readonly table: string; readonly rows: RowSelector }) | null
   /** The name of the command whose handler waits for the lock. Null if no handler waits. */
@@ -79,11 +90,14 @@ interface LockRequest {
 interface Attempt {
   readonly requests: Map<string, LockRequest>
   /**
-   * The requests to wait for row locks that this attempt skips, because an earlier lock wait has started a cooldown.
-   * They are restored if the commands of their keys fail to lock their rows again.
+   * The planned waits for row locks that this attempt of the batch skips, because lock waits are suspended for a while
+   * after an earlier wait. A skipped wait is planned again if the commands of its key again fail to lock their rows.
    */
   readonly deferredRequests: Map<string, LockRequest>
-  /** True if, in this attempt of the batch, a handler has yet to wait for the rows that other transactions have locked. */
+  /**
+   * True if this attempt of the batch is to let a handler wait for rows that other transactions have locked, and that
+   * handler has not run yet.
+   */
   isHandlerDue: boolean
   /**
    * True while the transaction has the long lock timeout that lets it wait for contended rows. That timeout stays set
@@ -92,7 +106,7 @@ interface Attempt {
   hasLongTimeout: boolean
   waitingSince: number | null
   hasWaited: boolean
-  /** True if the attempt locked rows before it ran its handlers. */
+  /** True if this attempt to apply the batch locked rows in advance, before it ran the handlers. */
   hasPrelocked: boolean
   backedOff: boolean
 }
@@ -126,9 +140,15 @@ export class LockContention {
    * read. The time uses the wall clock, like a command's `acceptedAt`.
    */
   readonly #rowDigests = new Map<string, { readonly digest: string; readonly at: number }>()
-  /** The key of the most recent command, and the last time that two consecutive commands had different keys. */
+  /**
+   * The key of the most recent command, and the last time that two consecutive commands had different keys. Used to
+   * detect that all recent commands have the same key.
+   */
   readonly #keys = { last: '', changedAt: Number.NEGATIVE_INFINITY }
-  /** The number of failed lock waits: consecutive failures, and the total since the last reset. */
+  /**
+   * The number of times that a batch has waited for a row lock without getting it: consecutively, and in total since
+   * the contention state was last reset.
+   */
   #misses = { inRow: 0, all: 0 }
   /**
    * The end times of the two cooldowns during which batches may not wait for row locks. `unchangedRows` prevents lock
@@ -173,15 +193,17 @@ export class LockContention {
   }
 
   /**
-   * Call this before the handlers run in each attempt of a batch. If allowed, locks the rows that caused earlier lock
-   * conflicts, and waits for them. Also sets a short lock timeout for the handlers if needed.
+   * Call this before the handlers run in each attempt of a batch. If waiting for locks is currently allowed, locks the
+   * rows that caused earlier lock conflicts, and waits until they are locked. Also sets a short lock timeout for the
+   * handlers if needed.
    */
   async beforeHandlers(batch: Batch, commands: readonly Command[]): Promise<void> {
     const quietMs = performance.now() - (this.#lastConflict?.at ?? 0)
     this.#recordKeys(commands)
     const requests = this.#takeLockRequests(commands)
-    // After a lock wait, further waits are normally suspended for a cooldown period. An attempt that locked the rows it waited
-    // for, but failed on other rows, is repeated without that cooldown. Otherwise its successful wait would be wasted.
+    // After a batch has waited for row locks, further waits are normally suspended for a cooldown period. The cooldown is skipped
+    // if the previous attempt got the locks that it waited for, but then failed to lock other rows. Otherwise that successful
+    // wait would be wasted.
     const skipsCooldown = this.#skipsCooldown
     this.#skipsCooldown = false
     this.#attempt = this.#isCoolingDown && !skipsCooldown ? newAttempt(new Map(), requests) : newAttempt(requests)
@@ -252,8 +274,8 @@ export class LockContention {
   }
 
   /**
-   * Returns true if a batch that has backed off from locked rows this many times should be retried unchanged. Otherwise
-   * the batch must be split or postponed.
+   * Returns true if a batch should be retried unchanged after it has failed `conflicts` times on rows that other
+   * transactions have locked. Otherwise the batch must be split or postponed.
    */
   shouldRetry(conflicts: number): boolean {
     if (conflicts > lockAttemptsMax) return false
@@ -332,9 +354,10 @@ export class LockContention {
   }
 
   /**
-   * Returns the lock timeout for these rows, or null if this attempt of the batch should not wait for them. This
-   * depends on whether the rows are changing, which is detected by comparing digests of their contents. Digests from
-   * before `since` are ignored, because earlier batches may have changed the rows.
+   * Returns the lock timeout for rows that other transactions have locked, or null if this attempt of the batch should
+   * not wait for these rows. The result depends on whether the rows are changing, which is detected by comparing
+   * digests of their contents. Digests from before `since` are ignored, because earlier batches may have changed the
+   * rows.
    */
   async #waitMsFor(all: readonly RowAccess[], since: number): Promise<number | null> {
     const at = Date.now()
@@ -378,7 +401,7 @@ export class LockContention {
     if (waitingSince === null) return 0
     this.#attempt.waitingSince = null
     const now = performance.now()
-    // Limit the measured time, because the process may have been paused during the wait.
+    // Cap the measured duration of the lock wait, because the process may have been paused during the wait.
     const waitedMs = Math.min(now - waitingSince, changingRowsWaitMs.one)
     const owedMs = Math.max(0, waitedMs - Math.min(requests.size * cooldownExemptMs.perKey, cooldownExemptMs.max))
     this.#cooldownUntil.all = (this.#isCoolingDown ? this.#cooldownUntil.all : now) + owedMs * cooldownFactor

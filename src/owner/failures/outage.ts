@@ -28,8 +28,8 @@ import type { Stalls } from '../health/stall-tracker.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 /**
- * The number of consecutive failures after which a batch is split, and after which a single command is blamed. A
- * failure counts only if a probe write succeeds after it.
+ * Two thresholds for consecutive storage failures: after the first a batch is split, and after the second a command
+ * that runs alone is treated as the cause. A failure counts only if a probe write succeeds after it.
  */
 const splitFailuresMin = 3
 const blameFailuresMin = 6
@@ -59,7 +59,7 @@ export interface OutageContext {
 }
 
 export interface FailedAttempt {
-  /** The commands that the attempt was to apply. */
+  /** The commands that the failed attempt of the batch was supposed to apply. */
   readonly ready: readonly Command[]
   /** The commands that the failed attempt was to apply (`ready`), plus the commands that were to be parked or stored as dead letters. */
   readonly all: readonly Command[]
@@ -71,7 +71,7 @@ export interface FailedAttempt {
 export interface NextAttempt {
   readonly refused: ReadonlySet<Command>
   readonly toPostpone: readonly Command[]
-  /** True if one of the commands causes the failure, and must be isolated. */
+  /** True if one of the batch's commands causes the storage failure, and must be found and separated from the other commands. */
   readonly mustIsolate: boolean
 }
 
@@ -86,7 +86,7 @@ export class Outage {
   readonly #context: OutageContext
   readonly #startedAt = performance.now()
   #failures = 0
-  /** How many times in a row the batch has failed although a probe write succeeded afterwards. */
+  /** How many times in a row the batch has failed although a small test write succeeded right afterwards. */
   #isolatedFailures = 0
   /** True if the batch was already split because it failed while other writes succeeded. Its halves are then split after fewer failures. */
   #isSplit = false
@@ -176,7 +176,8 @@ export class Outage {
     const { retriesExhaustedAt, limits, stopped } = this.#context
     const users = ready.filter(({ definition }) => usesDatabase(definition, database))
     const others = users.length < ready.length ? 'yes' : this.#areOthersWaiting(database)
-    // The retry limit applies to the whole outage, not to each batch of a backlog. Postponed commands are retried within retryMaxMs.
+    // The retry limit applies to a whole database outage, not to each batch separately. Commands that the outage postponed are
+    // retried within `retryMaxMs`, so a failure soon after the retries ran out belongs to the same outage.
     const isSameOutage = this.#startedAt - (retriesExhaustedAt.get(database) ?? Number.NEGATIVE_INFINITY) <= 2 * limits.retryMaxMs
     const isExhausted = isSameOutage || this.#failures >= limits.batchRetriesMax
     if (others === 'yes' || (others === 'perhaps' && isExhausted)) {
@@ -204,8 +205,8 @@ export class Outage {
   }
 
   /**
-   * Returns true if the commands may have caused the failure, because a probe write succeeds. The probe goes to the
-   * `unavailable` database, or to home if that is null.
+   * Returns true if a probe write succeeds, which suggests that the batch's commands caused the failure and not an
+   * outage. The probe goes to the database named by `unavailable`, or to home if that is null.
    */
   async #failsAlone(error: HeadraceError, { ready, wasCalled }: FailedAttempt, unavailable: string | null): Promise<boolean> {
     const { home } = this.#context
@@ -226,8 +227,8 @@ export class Outage {
   async #isolateCause(error: HeadraceError, ready: readonly Command[]): Promise<NextAttempt> {
     const { limits, stopped } = this.#context
     const isBlamed = ready.length === 1 && mayBeCausedByCommand(error)
-    // Act on the first failure if temporary files filled the disk. Filling a disk takes long, and harms every other program that
-    // writes to it.
+    // If temporary files filled the disk, look for the responsible command after the first failure instead of retrying unchanged.
+    // Filling a disk takes long, and harms every other program that writes to it.
     const failuresMin = isTemporaryFileError(error) ? 1 : isBlamed ? blameFailuresMin : this.#isSplit ? 1 : splitFailuresMin
     this.#isolatedFailures += 1
     if (this.#isolatedFailures < failuresMin) {

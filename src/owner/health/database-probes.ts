@@ -15,11 +15,11 @@ import { timedOut } from '../../std/async/timeout.ts'
 /** The timeout of a probe, in milliseconds. It is shorter than the timeout of the whole diagnosis. */
 export const probeMsMax = 3_000
 /**
- * A transaction younger than this many milliseconds is reported only if it is known to hold the row lock, because it
- * may be the batch's own transaction.
+ * A transaction younger than this many milliseconds is reported as blocking a batch only if it is known to hold the row
+ * lock, because it may be the batch's own transaction.
  */
 const suspectMsMin = 1_000
-/** The maximum number of lock holders that one finding names. */
+/** The maximum number of lock-holding transactions that one finding of `headrace doctor` lists. */
 const holdersMax = 3
 
 const isOnServer = (handle: DatabaseHandle): handle is ParticipantHandle =>

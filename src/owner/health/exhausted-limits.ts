@@ -1,9 +1,10 @@
 /**
  * Detects when a limit causes every new command to be refused, so that the node reports itself as not ready.
  *
- * A storage limit counts immediately, because only an operator or the end of a retention period frees capacity. A
- * backlog drains automatically, and reaches its limit repeatedly during an overload. A backlog limit therefore counts
- * only if no command has been admitted for the threshold of a sustained failure (`std/async/health-probe.ts`).
+ * A full storage limit is reported immediately, because only an operator or the end of a retention period frees
+ * capacity. A backlog drains automatically, and reaches its limit repeatedly during an overload. A full backlog is
+ * therefore reported only if no command has been admitted for some time (the threshold of a sustained failure in
+ * `std/async/health-probe.ts`).
  */
 import type { Limits } from '../../app/options.ts'
 import { SustainedFailure } from '../../std/async/health-probe.ts'

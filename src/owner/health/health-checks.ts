@@ -134,8 +134,8 @@ export class HealthChecks {
     const found =
       failure === null ? waits : `${waits} The last attempt failed: ${asSentence(failure.message.slice(0, quotedCharactersMax))}`
     const isOnlyFiles = databases.every(({ engine }) => engine === 'sqlite')
-    // A SQLite home waits asynchronously only for a file lock, so a wait to begin a transaction or to store commands means that
-    // the file is locked.
+    // A SQLite home waits asynchronously only for a file lock. So if the owner is waiting to begin a transaction or to store
+    // commands, the file must be locked.
     if (
       failure === null
         ? isOnlyFiles && (phase === 'begin' || phase === 'keep')

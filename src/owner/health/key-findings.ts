@@ -166,8 +166,8 @@ function patternOf(key: string, { id, message }: BlockCause): string {
 }
 
 /**
- * Returns the first of several dead letters with similar errors as their common cause. If their error messages differ,
- * its message is replaced by a generalized pattern.
+ * Returns the first of several dead letters with similar errors, to represent their common cause. If their error
+ * messages differ, the result has a generalized pattern as its message.
  */
 function commonCause([first, ...others]: readonly [DeadLetterInfo, ...DeadLetterInfo[]]): BlockCause {
   return others.every(({ message }) => message === first.message) ? first : { ...first, message: patternOf(first.key, first) }

@@ -11,8 +11,8 @@ import type { Lifetime } from '../../std/async/lifetime.ts'
 
 const pollEveryMs = 1_000
 /**
- * How long a problem must persist before it is logged. This threshold is reached at the fifth consecutive poll, even if
- * the timer fires slightly early.
+ * How long a problem must persist before it is logged. The value is chosen so that a problem is logged when the fifth
+ * consecutive health poll finds it, even if the timer fires slightly early.
  */
 const sustainedMs = 3.5 * pollEveryMs
 

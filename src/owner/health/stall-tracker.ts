@@ -24,7 +24,7 @@ export type BatchPhase = 'keep' | 'read' | 'begin' | 'handlers' | 'commit'
 
 export interface CurrentWork {
   readonly phase: BatchPhase
-  /** The time since the current phase began, in milliseconds. */
+  /** The time since the batch loop entered its current phase, such as running the handlers or committing, in milliseconds. */
   readonly phaseMs: number
   /**
    * The time since the batch loop began its current work, or since that work last committed some of its commands, in

@@ -27,7 +27,10 @@ import { ProbeBackoff } from './probe-backoff.ts'
 import { isFatal, isOutage } from '../failures/retry-policy.ts'
 import { storageFaultOf } from './health-metrics.ts'
 
-/** A server that has no connection left for a probe counts as healthy if a batch was written this recently. */
+/**
+ * If a health probe fails because the database server has no connections left, the server still counts as healthy if a
+ * batch was written within this many milliseconds.
+ */
 const writtenMsMax = 1_000
 
 type ProbedHome = Pick<Home, 'probe' | 'servers' | 'checkCapacity'>
@@ -141,7 +144,7 @@ export class WriteHealth {
   async #probeWrite(): Promise<void> {
     if (this.#diskFullError !== null) await this.#checkDiskSpace(this.#diskFullError)
     if (!this.#needsProbeWrite) return
-    // A fatal error needs no handling here, because home also refuses the owner's next call.
+    // A fatal error from this test write needs no handling here, because home also refuses the owner's next call.
     await this.#home.probe()
     this.#needsProbeWrite = false
   }

@@ -27,7 +27,10 @@ export class Queries {
   #running = 0
   readonly #lifetime = new Lifetime()
 
-  /** The number of invalidations so far. Each invalidation uses this counter as the lowest version that stays valid in the cache. */
+  /**
+   * The number of query cache invalidations so far. The count doubles as a version number: each invalidation raises the
+   * version floor of its cache keys to the current count.
+   */
   #invalidations = 0
 
   /**
@@ -104,8 +107,8 @@ export class Queries {
     const timeoutMs = definition.timeoutMs ?? this.#limits.queryTimeoutMs
     if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
     // Validate the caller before reading the cache, because a cached result is served to every caller that passes validation.
-    // Await the validation only if it returns a promise, because the supervising process detects a hanging validation only until
-    // this call returns.
+    // Await the validation only if it returns a promise. The supervising process can detect a hanging validation only during the
+    // synchronous part of this call, which an `await` would end.
     const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
     const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)

@@ -71,8 +71,8 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
 }
 
 /**
- * Like `applyTogether`, but under a savepoint. If the database refuses a write, the commands are rerun in smaller
- * groups until the violating command is isolated.
+ * Applies the table commands together, like `applyTogether`, but under a savepoint. If the database refuses a write,
+ * the commands are rerun in smaller groups until the violating command is isolated.
  */
 async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): Promise<void> {
   const { batch, results, waitingKeys, violations } = attempt
@@ -145,7 +145,8 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     batch.pipelineCalls(() => Promise.all([segment.cache.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
-  // `verify` fails if a table was altered. That is not a failure of a handler, so its error is rethrown unchanged.
+  // `verify` checks the table definitions, and fails if a table was altered. That is not a failure of a handler, so its error is
+  // rethrown unchanged.
   const finish = () => Promise.all([segment.cache.flush(), Promise.allSettled([layout.verify()])])
   // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
   const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
@@ -157,8 +158,8 @@ function settle(attempt: AttemptState, command: Command, run: SpeculativeRun): b
   try {
     const decision = validateDecision(command.entry.command, run.result() as Decision)
     recordDecision(attempt, command, run.submitted as Submitted<unknown>, decision)
-    // Check for a fallback again. The result may contain a row with a column value that only the database knows, which is
-    // detected only when the result is serialized.
+    // Check again whether the command needs a fallback. The handler's result may contain a row with a column value that only the
+    // database knows. This is detected only when the result is serialized.
     if (run.fallback === null) return decision.accepted
   } catch (error) {
     if (run.fallback === null) recordFailure(attempt, decideRetry(command, error, attempt.limits))

@@ -22,9 +22,15 @@ export interface BoundTable {
   readonly isWritable: boolean
   /** The columns that the database may set in any write. */
   readonly computed: readonly string[]
-  /** The fallback reason if every write to this table may change any row of any table. Otherwise null. */
+  /**
+   * Set if every write to this table may have side effects on any row of any table. The value is the reason for the
+   * resulting fallback. Null if there are no such side effects.
+   */
   anyWriteFallback: Fallback | null
-  /** The fallback reason if a delete, or a change of a unique or foreign key column, may change any row of any table. Otherwise null. */
+  /**
+   * Set if deleting a row, or changing a unique or foreign key column, may have side effects on any row of any table.
+   * The value is the reason for the resulting fallback. Null if there are no such side effects.
+   */
   relatedWriteFallback: Fallback | null
   /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
   readonly links: ForeignKeyLink[]
@@ -192,8 +198,8 @@ export function spellingOf(columns: readonly string[], row: Row): string {
 
 function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
   if (column === undefined || value === undefined || value === null || value === unknown) return null
-  // A row also gets no id in the row cache if a column's check refuses its value. Otherwise the cache would hold a row whose key
-  // is unknown.
+  // A row also gets no id in the row cache if the value of a key column violates a constraint of that column. Otherwise the cache
+  // would hold a row whose key is unknown.
   const stored = column.store(value)
   return stored === unknown || stored === null ? null : column.type.fold(stored)
 }

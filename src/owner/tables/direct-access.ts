@@ -110,8 +110,8 @@ class DirectAccess extends TableAccess {
   }
 
   /**
-   * A failed read terminates the handler's run, as it does for batched handlers, so that the handler cannot catch the
-   * error and return a decision.
+   * A failed read terminates this execution of the handler, as it does for batched handlers. So the handler cannot
+   * catch the error and go on to accept or reject the command.
    */
   #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {

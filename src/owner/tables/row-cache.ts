@@ -38,7 +38,7 @@ export interface Lookup extends ReadCall {
 /** The result of a lookup: a row or null for 'get', a list of rows for 'find', and a number for 'id'. */
 export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
-/** Returns the string that identifies a command's nth call of `nextId` among the lookups of the row cache. */
+/** Returns the key under which the row cache stores the id that a command reserved with its nth call of `nextId`. */
 export const reservationOf = (position: number, nth: number): string => `${position} ${nth}`
 
 export function findLookup(table: BoundTable, where: Row): Lookup {
@@ -92,15 +92,15 @@ class CachedTable {
    */
   readonly verbatim = new Map<string, LookupResult>()
   /**
-   * The ids for new rows that were reserved for the handlers' `nextId` calls, keyed by the call's `Lookup.id`, and the
-   * highest reserved id.
+   * `ids` holds the row id that was reserved for each `nextId` call of a handler, keyed by the call's `Lookup.id`.
+   * `highestId` is the highest reserved row id.
    */
   readonly ids = new Map<string, SqlValue>()
   highestId = 0n
   requested: Lookup[] = []
   /**
-   * The kinds of row lookups that need one statement each, because the rows that a combined statement returned could
-   * not be matched to the individual lookups.
+   * The kinds of row lookups that must not be combined, so each lookup gets its own statement. A kind is added when the
+   * rows that a combined statement returned could not be matched to the individual lookups.
    */
   readonly readAlone = new Set<string>()
 
@@ -146,9 +146,9 @@ export class RowCache {
 
   /**
    * Returns a guess for a frequently written row: the row as the previous segment (group of commands) left it. Guesses
-   * are made only before the current segment's first round trip. A handler that receives a guess must always run again.
-   * But the handler can continue to its next reads, so that those reads join the first round trip. Commands that share
-   * such a row would have to run again anyway.
+   * are made only before the current segment's first round trip to the database. A handler that receives a guess must
+   * always run again. But the guess lets the handler continue to its next reads, so that those reads join the first
+   * round trip. Commands that share such a row would have to run again anyway.
    */
   guess({ kind, table, id }: Lookup): PredictedRow | undefined {
     const row = this.#hasLoaded || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#cacheOf(table).guesses?.get(id)
@@ -239,7 +239,7 @@ export class RowCache {
     if (sent !== null) this.#log.push(sent)
   }
 
-  /** Evicts the rows that have values which only the database knows, so that the next round trip reads them again. */
+  /** Evicts the cached rows that contain a value that only the database can compute, so that the next round trip reads them again. */
   evictUnknown(): void {
     for (const { rows, indexes } of this.#tables.values()) {
       for (const [id, row] of rows) {

@@ -16,7 +16,10 @@ export class TableSchemas {
   readonly #handles: ReadonlyMap<string, CatalogHandle>
   readonly #cache = new Map<DeclaredTable, TableSchema>()
 
-  /** In a test app, `databases` replaces the handles that the tables were declared with. */
+  /**
+   * Tables are resolved against the handles in `databases`, because a test app replaces the database handles that the
+   * tables were declared with.
+   */
   constructor(databases: readonly DatabaseHandle[]) {
     this.#handles = new Map(databases.map((handle) => [handle.name, handle]))
   }

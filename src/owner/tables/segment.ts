@@ -18,8 +18,9 @@ import { RowCache } from './row-cache.ts'
 import { SpeculativeRun } from './speculative-run.ts'
 
 /**
- * How often the remaining commands of a segment (table commands that are applied together) may run speculatively again,
- * after a rerun of a handler has read different rows than its first run.
+ * Table commands that are applied together first run concurrently and speculatively. If a handler must be rerun and
+ * then reads different rows, the remaining commands may run speculatively again. This is the maximum number of such
+ * repeats per group of commands.
  */
 const respeculationsMax = 2
 /**
@@ -34,8 +35,8 @@ const sharedWorkMax = 200_000
 const segmentWritesMax = 200_000
 const segmentMsMax = 2_000
 /**
- * How long handlers whose reads are served from the row cache may block the event loop and delay timers such as the
- * node's heartbeat, in milliseconds.
+ * How long handlers may block the event loop while their reads are served from the row cache, in milliseconds. During
+ * that time, they delay timers such as the node's heartbeat.
  */
 const blockingMsMax = 50
 
@@ -67,8 +68,8 @@ export class TableSegment {
   readonly cache = new RowCache()
   readonly #host: SegmentHost
   /**
-   * The abort controllers, keyed by timeout. Handlers share a signal until it aborts, because creating a signal costs
-   * as much as running a handler from memory.
+   * The abort controllers for command handlers, keyed by timeout. Handlers with the same timeout share a signal until
+   * it aborts, because creating a signal costs as much as running a handler whose rows are all cached.
    */
   readonly #controllers = new Map<number, AbortController>()
   #waves = 0
@@ -169,8 +170,8 @@ export class TableSegment {
         if (active.length === 0 && !needsWave) return runs
         const reading = active.filter((run) => run.hasPendingReads)
         const isWave = reading.length > 0 || needsWave
-        // Do not start the handlers' timeouts for the first round trip. It also sends the writes of earlier commands, whose time
-        // must not count against these handlers.
+        // Do not start the handlers' timeouts during their first round trip to the database. That round trip also sends the
+        // writes of earlier commands, whose time must not count against these handlers.
         if (!isWave || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
         if (isWave) {
           this.#waves += 1

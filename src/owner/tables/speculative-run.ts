@@ -1,6 +1,7 @@
 /**
- * One run of one handler against the row cache. The run buffers its writes privately, and records its reads. Its result
- * is used only if those reads are still current when its command is validated.
+ * One execution of one table command's handler against the row cache. The execution buffers its writes privately, and
+ * records its reads. Its result is used only if the rows that it read are still unchanged when the results are checked
+ * in command order.
  *
  * Reads are resolved in rounds. Once the handler is idle, all pending reads are resolved together, in the order of the
  * calls. The handler's steps therefore interleave in the same way whether its rows come from memory or from the
@@ -21,7 +22,7 @@ import { rowAfter, type Write } from './writes.ts'
 
 interface Read {
   readonly lookup: Lookup
-  /** How many writes the handler had made before this call. */
+  /** How many table writes the command's handler had made before this read. */
   readonly writeCount: number
   /** Set to null once the read is resolved, so that the handler's copies of the rows can be freed. */
   resolve: ((value: unknown) => void) | null
@@ -36,7 +37,7 @@ export class SpeculativeRun extends TableAccess {
   readonly writes: Write[] = []
   /** Set if the handler needs a value that only the database knows. The result of this execution of the handler is then discarded. */
   fallback: Fallback | null = null
-  /** True if the handler timed out, or if the handlers that started together exhausted their shared work budget. */
+  /** True if the handler timed out, or if the handlers that started together exceeded their shared limit on table calls and rows found. */
   wasInterrupted = false
   readonly #budget: { work: number }
   readonly #cache: RowCache
@@ -49,8 +50,8 @@ export class SpeculativeRun extends TableAccess {
   #hasFailed = false
 
   /**
-   * `budget` limits the total table work of the handler runs that start together. `wake` is called when this handler
-   * run ends or starts a read.
+   * `budget` limits the total work of the table reads and writes of all handlers that start together. `wake` is called
+   * when this handler ends or starts a read.
    */
   constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
     super()
@@ -174,9 +175,9 @@ export class SpeculativeRun extends TableAccess {
   }
 
   /**
-   * Returns true if the write creates no row, or a row with a key below `id`, the id that was reserved for a `nextId`
-   * call. Without a database sequence, a reserved id exceeds only the keys of stored rows, and may collide with rows
-   * that the same handler has inserted.
+   * Returns true if the write cannot collide with `id`, the id that was reserved for a `nextId` call: the write creates
+   * no row, or a row with a lower key. Without a database sequence, a reserved id is only known to be higher than the
+   * keys of stored rows. It may collide with rows that the same handler has inserted.
    */
   #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
     return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)

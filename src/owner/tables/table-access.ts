@@ -1,7 +1,8 @@
 /**
- * The base class for one run of a command's handler, either batched (speculative-run.ts) or alone (direct-access.ts). A
- * run ends when its handler returns or throws, or when `fail` is called. After that, reads never settle, so code that
- * the handler did not await neither continues nor rejects.
+ * The base class for one execution of a command's handler, either batched (speculative-run.ts) or alone
+ * (direct-access.ts). An execution ends when its handler returns or throws, or when `fail` is called. After that, the
+ * promises of the handler's table reads never settle, so code that the handler did not await neither continues nor
+ * rejects.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -24,7 +25,7 @@ export interface ReadCall {
 
 export abstract class TableAccess {
   isOver = false
-  /** How many writes the handler has made so far, counted as they are passed to `accept`. */
+  /** How many table writes the command's handler has made so far. A write is counted when it is passed to the `accept` method. */
   protected writeCount = 0
   #hasReturned = false
   #reads = 0
@@ -102,7 +103,10 @@ export abstract class TableAccess {
     }
   }
 
-  /** Deducts from the work budget of this handler run: 1 for each table call, and 1 for each row that `find` returns. */
+  /**
+   * Deducts from the work budget of this execution of the handler: 1 for each call of a table method, and 1 for each
+   * row that `find` returns.
+   */
   protected spend(_work: number): void {}
 
   /** Counts one table call of the handler, and fails the handler if it exceeds its limit of reads or writes. */
@@ -111,8 +115,8 @@ export abstract class TableAccess {
     if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
     const error = limitError(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
     this.fail(error)
-    // After the handler has exceeded its limit, its reads never settle, which stops a loop that awaits them, even inside `try`.
-    // Only a thrown error stops a synchronous loop.
+    // After the handler has exceeded its limit on reads, its reads never settle, which stops a loop that awaits them, even inside
+    // `try`. Only a thrown error stops a synchronous loop.
     if (isWrite || this.#reads > 2 * readsMax) throw error
   }
 

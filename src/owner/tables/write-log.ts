@@ -79,8 +79,8 @@ class TableUse {
 }
 
 /**
- * The role of a new row in a foreign key, as parent or as child. The row must be written after those statements on the
- * foreign key's other table that use the same parent key (`id`).
+ * Describes how a new row takes part in a foreign key, as parent or as child. `id` is the value of the parent key. The
+ * row must be written after any statement that uses the same `id` in the foreign key's other table.
  */
 interface Reference {
   readonly own: LastUse
@@ -89,15 +89,18 @@ interface Reference {
 }
 
 /**
- * Groups writes into statements. Each write joins the last statement with the same table, method and columns, unless
- * the write must run after that statement or a later one.
+ * Groups writes into statements. Each write is added to the last statement with the same table, method and columns. If
+ * the write must run after that statement or after a later one, it starts a new statement instead.
  */
 class StatementPlan {
   readonly statements: { readonly shape: WriteShape; readonly rows: Row[] }[] = []
   readonly #lastOfShape = new Map<WriteShape, number>()
   readonly #tables = new Map<BoundTable, TableUse>()
   readonly #links = new Map<ForeignKeyLink, { readonly child: LastUse; readonly parent: LastUse }>()
-  /** The index of the last statement that may have changed any row of any table. No write may be moved before that statement. */
+  /**
+   * The index of the last buffered statement whose side effects could change any row of any table. No later write may
+   * be moved before that statement.
+   */
   #barrier = -1
 
   add(write: Write): void {
@@ -130,8 +133,8 @@ class StatementPlan {
     // Two inserts with the same key fail whether or not they share a statement, so they need not be separated.
     let after = Math.max(this.#barrier, method === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
     if (!createsRows && !isRelated) return after
-    // New rows keep their order, because the database may assign them sequential numbers. Deletes cannot conflict with each
-    // other, so they may share a statement.
+    // Writes that create rows keep their order, because the database may assign sequential numbers to the new rows. Deletes
+    // cannot conflict with each other, so they may share a statement.
     if (isRelated || own.created !== candidate) after = Math.max(after, own.created)
     if (method !== 'delete' || own.related !== candidate) after = Math.max(after, own.related)
     for (const { child, parent } of table.links) {

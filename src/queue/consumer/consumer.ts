@@ -105,8 +105,8 @@ export class Consumption implements AsyncDisposable {
 
   async #consume(): Promise<void> {
     await this.#repeatUntilClosed(async () => {
-      // Replace a lost lease on the shared partition immediately, even if its handlers are still running. That partition has no
-      // order that two overlapping leases could break.
+      // Replace a lost lease on the shared partition (the messages without a key) immediately, even if its handlers are still
+      // running. Those messages have no order that two overlapping leases could break.
       const hasShared = [...this.#partitionConsumers].some(({ partition, isLost }) => partition === sharedPartition && !isLost)
       if (!hasShared)
         this.#startPartition(await this.#acquireLease(sharedPartition).catch((error: unknown) => this.#cancelHandoversAndThrow(error)))
@@ -168,8 +168,8 @@ export class Consumption implements AsyncDisposable {
     const excess = assignment.excess(inOrder.map(({ partition }) => partition))
     const now = performance.now()
     for (const run of inOrder) run.review(consumers, excess, now)
-    // Request as many leases at once as the consumer's share allows. If another consumer already holds some of those partitions,
-    // request other partitions instead.
+    // Request several partition leases at once, up to this consumer's share of the partitions. If another consumer already holds
+    // some of those partitions, request other partitions instead.
     const first = Math.floor(random() * free.length)
     const untried = new Set([...free.slice(first), ...free.slice(0, first)])
     while (!this.#lifetime.isClosed) {
@@ -190,8 +190,8 @@ export class Consumption implements AsyncDisposable {
   }
 
   /**
-   * Cancels the handovers in progress after an engine call has failed, and rethrows the error. No other consumer is
-   * known that could take over, so this consumer keeps processing its partitions.
+   * After an engine call has failed, cancels the handovers of partitions to other consumers, and rethrows the error.
+   * This consumer then knows of no other consumer that could take over, so it keeps processing its partitions.
    */
   #cancelHandoversAndThrow(error: unknown): never {
     for (const run of this.#partitionConsumers) run.review(1, [], performance.now())
@@ -238,5 +238,5 @@ export class Consumption implements AsyncDisposable {
   }
 }
 
-/** Sorts the shared partition after the ordered partitions. */
+/** Sorts the shared partition (the messages without a key) after the ordered partitions. */
 const sortKeyOf = (partition: number): number => (partition === sharedPartition ? Number.POSITIVE_INFINITY : partition)

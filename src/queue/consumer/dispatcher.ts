@@ -132,8 +132,9 @@ export class Dispatcher {
   }
 
   /**
-   * Returns true if handlers may be started in the current time slice. When a slice has run out, a new slice begins
-   * immediately if the event loop has run since the old slice began.
+   * Returns true if more handlers may be started before yielding to the event loop. Handlers are started in time
+   * slices. When a slice has run out, a new slice begins immediately if the event loop has run since the old slice
+   * began.
    */
   #isInSlice(now: number): boolean {
     if (now < this.#sliceEndsAt) return true

@@ -24,8 +24,8 @@ export interface HandoverHost {
 /** How long the first attempt to hand over a partition may block other keys while it waits for running handlers, in milliseconds. */
 const drainMsMax = 1_000
 /**
- * How long the first attempt to hand over a partition may wait for running handlers if the consumer has no free handler
- * slot, in milliseconds. It replaces `drainMsMax` in that case.
+ * How long the first attempt to hand a partition over to another consumer may wait for running handlers, in
+ * milliseconds. It replaces `drainMsMax` when this consumer has no capacity to start another handler.
  */
 const busyDrainMsMax = 5_000
 
@@ -70,8 +70,8 @@ export class Handover {
   }
 
   /**
-   * Resets to its shortest value the time that the next handover of a partition to another consumer waits for running
-   * handlers. It is called when this consumer holds no more than its share of the partitions.
+   * Resets the drain timeout to its shortest value. This timeout is how long the handover of a partition to another
+   * consumer waits for running handlers. Called when this consumer holds no more than its share of the partitions.
    */
   resetBackoff(): void {
     this.#postponements = 0

@@ -21,11 +21,14 @@ export interface LaneItem {
   readonly malformed: string | null
   /** The number of attempts that failed, or during which the process died. */
   attempts: number
-  /** The number of attempts during which the process died. */
+  /** The number of attempts to handle the message during which the consumer's process died. */
   crashes: number
   /** True if the process may have died during the last attempt. That crash must be recorded before the next attempt begins. */
   interrupted: boolean
-  /** True if the message was part of a failed batch. All further attempts pass it to the handler alone. */
+  /**
+   * True if the handler failed on a group of messages that included this message. All further attempts pass this
+   * message to the handler alone.
+   */
   isIsolated: boolean
   /** Writes the status of the message. Null if the message is not tracked. */
   readonly statusWriter: StatusWriter | null
@@ -79,7 +82,7 @@ export class KeyLanes {
   #parked = 0
   #bodyCharacters = 0
 
-  /** The number of messages that are waiting for the handler or being handled, excluding parked messages. */
+  /** The number of messages that are waiting for the handler or being handled, excluding those that wait for a retry of their key. */
   get held(): number {
     return this.#held - this.#parked
   }

@@ -34,7 +34,7 @@ export interface LeaseCallsOptions {
 const recordBatchMs = 50
 /** The maximum number of retries of an acknowledgement while the consumer is draining. */
 const drainAttemptsMax = 3
-/** The upper limits for the first backoff delay and for any backoff delay after a failed engine call, in milliseconds. */
+/** The upper limits for the backoff after a failed engine call, in milliseconds: one for the first delay, and one for all delays. */
 const firstPauseMsMax = 100
 const pauseMsMax = 10_000
 

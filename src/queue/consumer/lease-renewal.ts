@@ -58,7 +58,10 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
    * the lease was received.
    */
   let renewedAt = performance.now()
-  /** Like `renewedAt`, but on the wall clock, because the monotonic clock does not advance while the machine sleeps. */
+  /**
+   * The time of the last lease renewal, like `renewedAt`, but on the wall clock, because the monotonic clock does not
+   * advance while the machine sleeps.
+   */
   let renewedAtWall = Date.now()
   /**
    * A lease on an ordered partition is not trusted until the engine has confirmed it again. If the process was paused,

@@ -82,7 +82,7 @@ export class PartitionConsumer implements Startable {
     return this.#leaseLifetime.isClosed
   }
 
-  /** If the consumer holds too many partitions, it releases the partitions with the highest value first. */
+  /** If the consumer holds too many partitions, it first releases the partitions for which this number is highest. */
   get releasePriority(): number {
     if (this.isStopped || this.#handover.isDraining) return 1
     return this.#handover.isPostponed ? -1 : 0
@@ -195,8 +195,8 @@ export class PartitionConsumer implements Startable {
   }
 
   /**
-   * Waits for the running handlers. If the lease is lost, the wait is limited to `leaseTtlMs`, which is also how long a
-   * partition waits for a consumer that has died.
+   * Waits for the running message handlers. If the partition's lease is lost, the wait is limited to `leaseTtlMs`, the
+   * same time after which the lease of a dead consumer expires.
    */
   async #drain(): Promise<void> {
     const { limits, engineLifetime, stragglers } = this.#options
@@ -261,8 +261,8 @@ export class PartitionConsumer implements Startable {
     const { limits, dispatcher } = this.#options
     const [laneBatch] = taken
     const counts = attemptCountsOf(item)
-    // Only a crash during an isolated attempt as a suspect shows that this message is the cause. In earlier crashes, the message
-    // may only have been waiting, or running concurrently with the real cause.
+    // This message is known to cause the crashes only if the process also crashed while the message was retried alone, as a
+    // suspect. In earlier crashes, the message may only have been waiting, or running concurrently with the real cause.
     if (item.interrupted && item.crashes > 1 && counts.attempts > limits.retries) {
       const message = `The process of its handler died ${counts.crashes} times.`
       return this.#deadLetter(taken, { code: 'handler-died', message, attempts: counts.attempts })
@@ -347,8 +347,8 @@ export class PartitionConsumer implements Startable {
     if (this.#outageAttempts === 0) this.#options.onError(error)
     if (!this.isStopped) await this.#calls.backOff(this.#outageAttempts++)
     for (const each of taken) this.#lanes.putBack(each)
-    // Return the messages that have waited too long for a handler to the engine here. Their next attempt starts immediately, so
-    // the periodic check (`review`) would never find them waiting.
+    // Messages that have waited too long for a handler must be returned to the engine at this point. Their next attempt starts
+    // immediately, so the periodic check for overdue messages (`review`) would never find them waiting.
     if (!this.isStopped) this.#prefetcher.putBackOverdue()
     this.#options.dispatcher.markReady(this)
   }

@@ -16,7 +16,10 @@
 const smoothingWeight = 0.2
 /** The minimum interval over which the rate of handled messages is measured, in milliseconds. */
 const sampleMs = 20
-/** The factor by which an increased prefetch size shrinks after each fetch that returned before the handlers became idle. */
+/**
+ * The prefetch size is increased when handlers run out of messages. It then shrinks by this factor after each fetch
+ * that returns while the handlers are still busy.
+ */
 const decay = 0.95
 
 export interface PrefetchBounds {

@@ -41,11 +41,15 @@ const takeMessagesMax = 5_000
  */
 const idleWaitMs = 3_600_000
 /**
- * The time after which a stall is acted on, in milliseconds. Messages without a key that wait this long for a handler
- * are returned to the engine. A buffer that stays full for this long may be enlarged.
+ * How long the consumer may make no progress before the prefetcher reacts, in milliseconds. Messages without a key that
+ * wait this long for a handler are returned to the engine. A prefetch buffer that stays full for this long may be
+ * enlarged.
  */
 const stallMs = 500
-/** If a handler slot becomes free within this many milliseconds, the prefetcher stops fetching on demand and prefetches again. */
+/**
+ * In on-demand mode, a message is fetched only when a handler can start. If a handler can start within this many
+ * milliseconds of entering that mode, the consumer returns to prefetching.
+ */
 const quickHandlerMs = 100
 
 export class Prefetcher {
@@ -109,8 +113,8 @@ export class Prefetcher {
           waitMs,
           signal: this.#takeController.signal,
         })
-        // Measure a fetch only if the previous fetch was full. Only a fetch that did not have to wait for new messages shows what
-        // a fetch costs, and whether it returned too late.
+        // Measure a fetch only if the previous fetch returned as many messages as it requested. Only a fetch that did not have to
+        // wait for new messages shows how long fetching takes, and whether the consumer ran out of messages in the meantime.
         if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, lanes.held === 0)
         wasFull = messages.length === capacity && !isReserved
         isIdle = messages.length === 0 && lanes.held === 0
@@ -133,8 +137,8 @@ export class Prefetcher {
   }
 
   /**
-   * If necessary, enlarges the prefetch buffer, or returns messages that find no free handler to the engine. It is
-   * called periodically with the number of consumers in the group.
+   * If necessary, enlarges the prefetch buffer, or gives prefetched messages back to the queue engine because no
+   * handler is free for them. It is called periodically with the number of consumers in the group.
    */
   review(consumers: number, now: number): void {
     if (this.#options.stop.aborted) return
@@ -154,9 +158,9 @@ export class Prefetcher {
   }
 
   /**
-   * Called when the consumer could start another handler and no message is ready. Returns true if that handler slot
-   * must stay reserved for the next fetch, because messages are fetched on demand instead of prefetched. In that case,
-   * `release` is called after the fetch.
+   * Called when the consumer has capacity for another handler call and no message is ready. Returns true if that
+   * capacity must stay reserved for the next fetch, because messages are fetched on demand instead of prefetched. In
+   * that case, `release` is called after the fetch.
    */
   reserve(release: () => void): boolean {
     if (this.#onDemandSince === null || this.#releaseReservation !== null) return false
@@ -187,8 +191,8 @@ export class Prefetcher {
     const { lanes, limits, prefetch, dispatcher } = this.#options
     if (lanes.held <= this.tuner.size / 2) this.#widenedSize = 0
     if (prefetch !== undefined || lanes.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
-    // A fetch needs half of the buffer to be free, so the minimum size that allows a fetch is twice the number of buffered
-    // messages. Use twice that minimum.
+    // A fetch starts only when half of the prefetch buffer is free, so the buffer's size must be at least twice the number of
+    // buffered messages. Enlarge the buffer to four times that number.
     this.#widenedSize = Math.min(limits.prefetchMax, lanes.held * 4)
     this.refill()
   }
@@ -199,8 +203,9 @@ export class Prefetcher {
     if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
     this.#onDemandSince = this.#unservedSince
     this.interrupt()
-    // Do not return a message to the queue if its last attempt was interrupted and it already has a recorded crash. A second
-    // crash may be recorded only together with a real attempt, because the crash after that turns the message into a dead letter.
+    // Do not return a message to the queue if a process crash interrupted its last attempt and it already has one recorded crash.
+    // Returning it would record a second crash without running the handler. That must not happen, because the third crash can
+    // turn the message into a dead letter.
     this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
   }
 

@@ -64,8 +64,8 @@ export interface Feed<Item extends FeedItem> {
    */
   moveToDeadLetters(refused: readonly RefusedItem<Item>[]): Promise<void>
   /**
-   * Returns the longest time between two page reads, in milliseconds. `isBusy` is true while items are being published.
-   * If a feed lacks this method, the relay waits until it is woken.
+   * Returns the longest time that the relay waits between two reads of the feed, in milliseconds. `isBusy` is true
+   * while items are being published. If a feed lacks this method, the relay waits until it is woken.
    */
   pollMs?(isBusy: boolean): number
 }

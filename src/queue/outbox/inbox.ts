@@ -108,7 +108,10 @@ class MessageInbox implements Inbox {
   readonly #ownerQuery: TemplateStringsArray
   /** For each scope (topic, group and partition), the epoch that this inbox has written to the database, or is currently writing. */
   readonly #claims = new Map<string, { readonly epoch: number; readonly done: Promise<void> }>()
-  /** Starts at a random value, so that processes which handle only a few messages also take part in pruning. */
+  /**
+   * The number of messages handled since expired inbox rows were last pruned. It starts at a random value, so that
+   * processes which handle only a few messages also take part in pruning.
+   */
   #messagesSincePrune = Math.floor(Math.random() * pruneEvery)
 
   constructor(options: InboxOptions) {
@@ -157,8 +160,9 @@ class MessageInbox implements Inbox {
   }
 
   /**
-   * Checks the fence, then records and returns the deliveries that have not been handled yet. The caller must already
-   * have raised the epochs of their partitions.
+   * Checks that no newer consumer has taken over the partitions. Then records in the inbox table the delivered messages
+   * that have not been handled yet, and returns them. The caller must already have raised the epochs of their
+   * partitions.
    */
   async #recordFresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
     for (const [scope, epoch] of epochsOf(deliveries)) {

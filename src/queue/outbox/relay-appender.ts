@@ -41,8 +41,8 @@ export interface SendResult<Item> {
   readonly published: Item[]
   readonly refused: RefusedItem<Item>[]
   /**
-   * The error that blocks the feed's items that were neither published nor refused. Null if the relay can send those
-   * items with the next page that it reads from the feed.
+   * The error that prevents the relay from sending the remaining items, which were neither published nor refused. Null
+   * if the relay can send those items after its next read of the feed.
    */
   blockedBy: HeadraceError | null
 }
@@ -52,7 +52,7 @@ const appendBytesMax = queueLimitTable.appendBytesMax.default
 
 /** The state that the appender stores for each topic that it has opened. */
 interface TopicState {
-  /** Null if the topic must be reopened before the next append. */
+  /** The open topic. Null if the topic must be reopened before the next append. */
   topic: OpenTopic | null
   /** The maximum number of messages in the next append. */
   messagesMax: number
@@ -82,7 +82,8 @@ export class RelayAppender {
 
   /**
    * Appends items of a feed to their topic (implements `RelaySender.send`). `until` is the time from which another
-   * relay may read the same items. The first append may start after that time, but further appends do not.
+   * relay may read the same items. Once that time has passed, no append is started, except for the first append of this
+   * call.
    */
   async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<SendResult<Item>> {
     const outcome: SendResult<Item> = { published: [], refused: [], blockedBy: null }
@@ -110,8 +111,8 @@ export class RelayAppender {
     until: number,
   ): Promise<void> {
     let prepared = all
-    // Stop when the relay is closed or `until` has passed, because another relay may then publish the same items. Appending them
-    // here too would put duplicates behind newer messages.
+    // Stop when the relay is closed or the time `until` has passed, because another relay may then publish the same items.
+    // Appending them here too would put duplicates behind newer messages.
     while (prepared.length > 0 && !this.#closed.aborted) {
       const batch = nextBatch(prepared, state)
       const start = performance.now()
@@ -184,8 +185,8 @@ function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax 
 }
 
 /**
- * Returns the single item that caused an append to be refused, or undefined if the cause is unclear. In that case, the
- * smaller appends that follow a failure identify the item.
+ * Returns the single item that caused an append to the topic to be refused, or undefined if the cause is unclear. An
+ * unclear cause is found later, because the relay sends fewer items per append after a failure.
  */
 function findRejectedItem<Item>(batch: readonly PreparedItem<Item>[], failure: HeadraceError): PreparedItem<Item> | undefined {
   const candidates = batch.length === 1 && isMessageSpecific(failure) ? batch : batch.filter(({ message }) => isCausedBy(message, failure))

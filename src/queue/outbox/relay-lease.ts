@@ -75,7 +75,8 @@ export class RelayLease {
   async #isExpired(database: Database, heartbeat: string, untilMs: number, now: number): Promise<boolean> {
     const ageMs = this.#heartbeatAge.observe(heartbeat, now)
     if (ageMs === 0) {
-      // Set a default for the maximum age of the heartbeat first. It applies if reading the database's clock fails.
+      // First set the age at which the other relay's heartbeat counts as expired to a full lease period. This default applies if
+      // reading the database's clock fails.
       this.#heartbeatAgeMsMax = this.#ttlMs
       const time = Math.min(Date.now(), await readDatabaseTime(database))
       this.#heartbeatAgeMsMax = Math.min(this.#ttlMs, untilMs + clockStepMs - time)

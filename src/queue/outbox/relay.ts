@@ -85,8 +85,9 @@ export class Relay<Item extends FeedItem> {
   /** True if a failure to publish has blocked a topic since the relay last started to read a page of its feed. */
   #hasNewBlock = false
   /**
-   * Signals that the relay should read the feed again. `#wakeup` and `#topicFreed` are replaced before each read of a
-   * page from the feed. Earlier wake-ups can be discarded, because the read sees all earlier changes.
+   * Signals that the relay should read the feed again. This signal and `#topicFreed` are replaced with new signals
+   * before each read of the feed. That discards earlier wake-ups, which is safe because the read sees all earlier
+   * changes.
    */
   #wakeup = new Wakeup()
   /**
@@ -216,7 +217,7 @@ export class Relay<Item extends FeedItem> {
         pause: (ms) => pause(ms, this.#lifetime.signal),
       })
     } catch {
-      // The items stay in the feed, so the next relay publishes them again.
+      // The published items could not be removed from the feed, so the next relay publishes them again.
     }
   }
 
@@ -228,7 +229,8 @@ export class Relay<Item extends FeedItem> {
     try {
       await this.#feed.moveToDeadLetters(refused)
     } catch (error) {
-      // The items stay in the feed, so a later page returns them and they are refused again.
+      // The refused messages could not be moved to the dead letters, so they stay in the feed. A later read of the feed returns
+      // them, and they are refused again.
       return this.#blockTopic(topic, headraceErrorOf(error, 'engine-failed'))
     }
     for (const { refusal } of refused)

@@ -19,8 +19,8 @@ interface AppendCall {
 }
 
 /**
- * The maximum number of messages when several calls share a transaction. Above this size, it is better to use a
- * separate connection, which can run on another CPU core of the server.
+ * The maximum number of messages when several append calls share a transaction. Above this size, it is better to use a
+ * separate connection, whose work can run on another CPU core of the server.
  */
 const messagesMax = 1_000
 /** The maximum number of append transactions in flight at the same time. */

@@ -148,7 +148,7 @@ export class QueueClient {
     refuseRowSecurity('PostgreSQL', hidden)
   }
 
-  /** Calls `wake` whenever PostgreSQL sends a notification for the key `place`. See `Watchers.watch`. */
+  /** Calls `wake` whenever PostgreSQL sends a notification for the watched key, which is given in `place`. See `Watchers.watch`. */
   watch(place: string, wake: () => void): Promise<() => void> {
     return this.#watchers.watch(place, wake)
   }

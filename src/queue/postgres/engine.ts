@@ -62,8 +62,8 @@ export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities(
 })
 
 /**
- * If a topic's `messagesMax` is at most this value, a publish in a user's transaction also counts towards that limit
- * the messages that have not been assigned a queue position yet. For larger limits, counting them would be too
+ * When a message is published in a user's transaction, messages that have no queue position yet also count towards the
+ * topic's `messagesMax`, but only if that limit is at most this value. For larger limits, counting them would be too
  * expensive.
  */
 const countedMax = 10_000

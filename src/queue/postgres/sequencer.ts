@@ -1,10 +1,10 @@
 /**
  * To sequence a message is to assign it a position in its partition's delivery order. Delayed messages are sequenced
- * after their delay has passed, and messages from users' transactions after their commit. Normally the next take or
- * append sequences them, a thousand at a time.
+ * after their delay has passed, and messages from users' transactions after their commit. Normally the next call that
+ * fetches or appends messages sequences them, a thousand at a time.
  *
- * This file contains the calls that need all such messages to be sequenced. Each batch is a separate transaction, so a
- * timeout does not undo the progress.
+ * This file contains the calls that need all such messages to be sequenced. Each chunk of messages is sequenced in a
+ * separate transaction, so a timeout does not undo the progress.
  */
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -24,15 +24,16 @@ export class Sequencer {
   }
 
   /**
-   * Runs an append statement. The statement returns no row if its messages would overtake ready messages that have no
-   * position yet. In that case, this method assigns those positions and retries.
+   * Runs a statement that appends messages. The statement returns no row if its messages would overtake older messages
+   * that are due but have no position in the delivery order yet. In that case, this method assigns those positions and
+   * retries.
    */
   async append(text: string, values: readonly unknown[], partitions: readonly number[]): Promise<QueueRow[]> {
     const deadline = performance.now() + this.#client.timeoutMs
     for (let attempts = 1; ; attempts++) {
       const { rows } = await this.#client.query(text, values)
       if (rows.length > 0) return rows
-      // The statement also returns no row if row-level security hides the partition.
+      // The statement returned no row. That may also mean that row-level security hides the queue partition, so check for this.
       if (attempts === 2) await this.#client.checkRowSecurity()
       await this.sequenceDue(partitions, deadline)
     }

@@ -18,8 +18,8 @@ export function queueStatements(schema: string) {
     `select * from ${s}.headrace_queue_${name}(${Array.from({ length: parameters }, (_, index) => `$${index + 1}`).join(', ')})`
   const due = (partitions: string): string => `${s}.headrace_queue_due($1, ${partitions}, ${promotedMax + 1})`
   /**
-   * An append first assigns queue positions to earlier messages that have become due for delivery and have no position
-   * yet, but to at most `promotedMax` of them. If there are more, this condition skips the append, and the statement
+   * An append first assigns queue positions to the delayed messages that have become due and have no position yet. It
+   * does so for at most `promotedMax` messages. If more are due, this condition skips the append, and the statement
    * returns no row.
    */
   const unlessBehind = (partitions: string): string => `where (select coalesce(sum(n), 0) from ${due(partitions)}) <= ${promotedMax}`
@@ -49,8 +49,8 @@ export function queueStatements(schema: string) {
     take: call('take', 8),
     acknowledge: call('acknowledge', 6),
     // A transaction that takes no locks and waits for the local WAL flush, which makes all earlier commits durable too. It does
-    // not wait for a synchronous standby. While that standby is unavailable, the server would keep open every connection whose
-    // client had timed out.
+    // not wait for a synchronous replica. If it did, an unavailable replica would make the server keep open every connection
+    // whose client had timed out.
     written: "select pg_logical_emit_message(true, 'headrace', ''), set_config('synchronous_commit', 'local', true)",
     record: call('record', 7),
     putBack: call('put_back', 8),

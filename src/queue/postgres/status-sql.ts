@@ -11,8 +11,9 @@ const job = `coalesce(substring(headers from '"${jobHeader}":"([^"]*)"'), '')`
 const tracked = `filter (where ${hasHeaderSql('headers', trackHeader)})`
 
 /**
- * Aggregates the rows of cancelled messages into the last two arguments of `headrace_queue_keep_cancelled`: the ids and
- * the job headers of the messages whose status is tracked.
+ * SQL that aggregates the rows of cancelled messages into two arrays: the ids and the job headers (which identify one
+ * publication of an id) of the messages whose status is tracked. The arrays are the last two arguments of
+ * `headrace_queue_keep_cancelled`.
  */
 export const trackedIdsAndJobs = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
 

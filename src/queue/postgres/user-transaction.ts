@@ -42,8 +42,9 @@ interface AnyClient {
 const markSetting = 'headrace.transaction'
 
 /**
- * Wraps a statement so that it runs only inside an open transaction. `markAt` is the number of the SQL parameter that
- * holds the expected value of the setting `headrace.transaction`, or '' if the setting should be unset.
+ * Wraps a statement so that it runs only inside an open transaction. The transaction-local setting
+ * `headrace.transaction` helps to detect one. `markAt` is the number of the SQL parameter with the expected value of
+ * that setting, which is '' if the setting should be unset.
  */
 const withTransactionCheck = (text: string, markAt: number): string => `with proof as materialized (
   select txid_current_if_assigned() is not null and coalesce(current_setting('${markSetting}', true), '') = $${markAt}::text as holds)

@@ -52,8 +52,8 @@ export class AppendLane {
   }
 
   /**
-   * The extended deadline for pending messages. With `onFull: 'wait'`, it moves forward each time the engine stores a
-   * message of any partition that this object sends to.
+   * Messages that are waiting to be published do not time out before this time. With `onFull: 'wait'`, it moves forward
+   * each time the engine stores a message in any of the partitions that this object sends to.
    */
   get extendedDeadline(): number {
     return this.#extendedDeadline
@@ -132,7 +132,7 @@ export class AppendLane {
       const isStalled = (this.#stalls.get(partition)?.until ?? 0) > now
       for (let head = firstUnsettled(queue); head !== undefined && !isStalled; head = firstUnsettled(queue)) {
         if (batch.length >= this.#limits.appendMessagesMax || (batch.length > 0 && bytes + head.bytes > this.#limits.appendBytesMax)) {
-          // For fairness, the next batch starts with the partitions that had no messages in this batch.
+          // For fairness, the next append call starts with the partitions that had no messages in this call.
           if (batch.at(-1)?.message.partition !== partition) return batch
           this.#queues.delete(partition)
           this.#queues.set(partition, queue)

@@ -96,7 +96,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     return () => this.off('blocked', listener)
   }
 
-  /** The number of times that this connection and its overflow connections have reconnected. */
+  /** The number of times that this connection and its overflow connections (for channels beyond the channel limit) have reconnected. */
   get reconnects(): number {
     return Math.max(0, this.#openCount - 1) + (this.#overflow?.reconnects ?? 0)
   }
@@ -202,7 +202,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
       if (!socketLifetime.isClosed) this.#lastError = connectError(this.#options.target, error)
     })
     const { stream } = model.connection as { readonly stream?: Socket }
-    // The broker's close may have arrived together with the end of the handshake, before any listener was attached.
+    // The broker may have closed the connection just as the handshake ended, before any listener was attached.
     if (stream?.writable === false) throw new Error('it has closed the connection')
     if (stream !== undefined) coalesceWrites(stream)
     this.#model = model

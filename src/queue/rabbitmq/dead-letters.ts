@@ -209,9 +209,9 @@ export class DeadLetters {
       const eviction = evictions.find(({ queue }) => !own.includes(queue))
       return { raw, deadLetterName: copy === 0 ? name : `${name}-${copy}`, partition: partitionFor(raw, this.#host), eviction, rounds }
     })
-    // Dead letters that a broker policy evicted from this queue have been put back behind newer ones, so restore the order by
-    // time. Within the same second, a higher eviction count means older, because inspections of the queue cause the evictions,
-    // and an older dead letter has been inspected more often.
+    // A broker policy can evict dead letters from this queue, and they are then put back behind newer ones. So restore the order
+    // by time. Of two dead letters from the same second, the one that was evicted more often is older: inspections of the queue
+    // cause the evictions, and an older dead letter has been inspected more often.
     const isReordered = entries.some(({ rounds }) => rounds > 0)
     return isReordered ? entries.sort((a, b) => diedUsOf(a) - diedUsOf(b) || b.rounds - a.rounds) : entries
   }
@@ -264,8 +264,8 @@ function timeInName(name: string): number | null {
 
 /**
  * Returns the name that identifies a dead letter. The name is derived from a hash of the message in two cases: if
- * another program stored the dead letter without a name, or if the stored name starts with a dash. Headrace 0.1.0 and
- * 0.2.0 could give the same such name to several dead letters without a key.
+ * another program stored the dead letter without a name, or if the stored name starts with a dash. Names that start
+ * with a dash are not unique: Headrace 0.1.0 and 0.2.0 could give the same one to several dead letters without a key.
  */
 function nameOf(raw: ConsumeMessage): string {
   const name = headerText(raw, deadLetterNameHeader)

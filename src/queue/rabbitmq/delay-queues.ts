@@ -91,8 +91,8 @@ export class DueBuffer {
   #timer: NodeJS.Timeout | undefined
   #timerAt = Number.POSITIVE_INFINITY
   /**
-   * While delayed messages arrive in a burst after their due time: the arrival times of the first and the most recent
-   * of these messages. Null if there is no such burst.
+   * Tracks a burst of delayed messages that arrive after their due time. Holds the arrival times of the burst's first
+   * and most recent messages. Null if there is no such burst.
    */
   #lateArrivals: { readonly since: number; readonly last: number } | null = null
 
@@ -133,8 +133,8 @@ export class DueBuffer {
     if (this.#lateArrivals !== null) {
       const { since, last } = this.#lateArrivals
       const quietAt = Math.min(last + quietMs, since + quietMaxMs)
-      // If `now` is before `since`, the time at which the wait began, the clock was set back. So stop waiting for more delayed
-      // messages that arrive late.
+      // While overdue delayed messages arrive in a burst, wait for the rest of the burst. Stop waiting if `now` is before the
+      // start of the burst (`since`), because the clock was then set back.
       if (now < quietAt && now >= since) return this.#scheduleFlush(quietAt)
       this.#lateArrivals = null
     }

@@ -124,8 +124,8 @@ export class DelayedMessages {
     const browseAll = async (lockChannel: Channel): Promise<void> => {
       const browseOptions = { ...browseWholeQueue, lockChannel }
       await this.#browseDelayQueues(take, browseOptions)
-      // Search the intake queue even if all ids have been found, because a message that was published twice with the same id has
-      // two copies.
+      // Search the topic's input queue (the intake) even if all ids have been found, because a message that was published twice
+      // with the same id has two copies.
       await this.#browseIntake({ ...browseOptions, prefetch: intakePrefetch }, take)
       if (missing.size === 0) return
       // Search the topic's whole input queue if it has more messages than the first search could prefetch. This may reorder the
@@ -155,8 +155,9 @@ export class DelayedMessages {
 
   /**
    * Browses the delayed messages in the topic's input queue (the intake). While the topic has no consumer, messages
-   * stay in that queue on their way from one delay queue to the next. Only a second search of the queue should keep
-   * more than `intakePrefetch` messages unacknowledged, because doing so can reorder them.
+   * stay in that queue on their way from one delay queue to the next. Keeping more than `intakePrefetch` messages
+   * unacknowledged can reorder them, so do that only if a first search within that limit has not found all wanted
+   * messages.
    */
   async #browseIntake(browseOptions: BrowseOptions, visit: Visitor): Promise<void> {
     const waiting: Visitor = (messages, remove) =>

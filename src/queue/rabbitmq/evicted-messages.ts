@@ -24,8 +24,8 @@ import { evictedQueueName, hasEvictedQueue } from './topology.ts'
 /** The largest number of messages that can be rejected at once without the broker changing their order. */
 const rejectedMax = 32
 /**
- * `restoreEvicted` stops waiting when no message has arrived for `quietMs`. It polls the queue every `pollMs`. Both are
- * in milliseconds.
+ * The restoring of messages that RabbitMQ has evicted stops waiting when no message has arrived for `quietMs`. It polls
+ * the queue every `pollMs`. Both are in milliseconds.
  */
 const quietMs = 1_000
 const pollMs = 10
@@ -34,7 +34,7 @@ export interface Eviction {
   readonly queue: string
   /** The reason that the broker recorded for the eviction: 'delivery_limit', 'expired', 'maxlen' or 'rejected'. */
   readonly reason: string
-  /** The time of the eviction, in milliseconds since 1970, with a resolution of one second. */
+  /** The time at which the broker evicted the message from the queue, in milliseconds since 1970, with a resolution of one second. */
   readonly at: number
   /** How many times the message has been evicted from this queue for this reason. */
   readonly count: number
@@ -64,8 +64,9 @@ export function evictionsOf({ properties }: Message): Eviction[] {
 }
 
 /**
- * Sends evicted messages back to their original queue by rejecting them, until the channel closes. Returns a function
- * that reports how many messages have been rejected.
+ * Consumes the queue that holds the messages that RabbitMQ has evicted from another queue, until the channel closes.
+ * Rejects each message, which makes the broker route it back to its original queue. Returns a function that reports how
+ * many messages have been rejected.
  */
 export async function rejectEvicted(channel: Channel, options: ResolvedOptions, queue: string): Promise<() => number> {
   let rejected = 0

@@ -34,7 +34,10 @@ export interface ForwardedMessage {
   readonly outgoing: Outgoing
   /** True if the message may be dropped when its destination queue does not exist, because no consumer would ever read it. */
   readonly dropIfUnroutable: boolean
-  /** Set for a delayed message. If the message's destination is outdated, this function routes the message again and returns true. */
+  /**
+   * Set for a delayed message. If the message should by now go to a different queue, this function routes the message
+   * again and returns true.
+   */
   readonly reroute?: () => boolean
 }
 

@@ -130,8 +130,8 @@ export class IntakeRouter {
       return { outgoing: to('', delayQueue, {}), dropIfUnroutable: false, reroute }
     }
     const target = targetQueueOf(raw)
-    // A message with a target queue is a retry for a single group. It may be dropped if that queue is missing, because a group's
-    // queues are deleted only when its messages are no longer needed.
+    // A message that names a target queue is a retry for a single consumer group. The message may be dropped if that queue is
+    // missing, because a group's queues are deleted only when its messages are no longer needed.
     if (target?.startsWith(queuePrefix(name)) === true) return { outgoing: to('', target), dropIfUnroutable: true }
     return { outgoing: to(exchangeName(name), partitionName(partitionFor(raw, this.#host))), dropIfUnroutable: false }
   }

@@ -100,7 +100,8 @@ function bytesOf(value: unknown, depth = 0): number {
 
 /**
  * Removes the headers that Headrace never reads. If the rest is still too large, keeps only the message's key, its id
- * and the headers in `changes`, and adds an oversized header that makes the message malformed.
+ * and the headers in `changes`. In that case, it also adds a deliberately oversized header, so that the truncated
+ * message is treated as malformed.
  */
 function truncateHeaders(
   headers: Readonly<Record<string, unknown>>,

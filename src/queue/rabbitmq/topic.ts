@@ -52,8 +52,8 @@ import { toDelayed } from './delay-queues.ts'
 import { propertiesOf } from './message-format.ts'
 
 /**
- * A schedule's state is stored with a lease: each field is saved as if it were the attempt count of a message. The keys
- * of these counts start with this prefix.
+ * A schedule's state is stored in a lease's map of attempt counts, with each field saved as if it were the count of a
+ * message. The map keys of these fields start with this prefix.
  */
 const scheduleKeyPrefix = 'due'
 /** The pause between two attempts to acquire a schedule that another process has locked, in milliseconds. */
@@ -262,8 +262,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
       const queues = allPartitions(this.partitions).map((partition) => partitionQueueName(this.name, group, partition))
       for (const queue of [...queues, againQueueName(this.name, group)])
         count += (await brokerCall(this.options, `purging '${queue}'`, channel.purgeQueue(queue))).messageCount
-      // Discard the prefetched messages only after all queues have been purged. Otherwise the broker would refill the lease from
-      // a queue that is not yet purged.
+      // Discard the prefetched messages only after all queues have been purged. Otherwise the broker would deliver more messages
+      // to the lease holder from a queue that is not yet purged.
       for (const lease of this.#leases) if (lease.group === group) count += await lease.discardAll()
       return count
     })

@@ -115,8 +115,8 @@ export function queuesOf(topic: string, group: string, partitions: number): Queu
       isOrdered: partition >= 0,
       routingKey: partitionName(partition),
     })),
-    // The dead letter queue is created last. A new queue briefly has no leader, which is harmless only for this queue, because
-    // other processes do not start consuming it right away.
+    // The dead letter queue is created last, because a new quorum queue briefly has no leader. That is harmless only for the dead
+    // letter queue, which other processes do not start consuming right away.
     { name: dead, evictsTo: evictedQueueName(dead), isOrdered: false },
   ]
 }
@@ -143,8 +143,8 @@ export function declareTopic(
       await declareQueue(channel, options, delayQueueName(name, ms), { 'x-message-ttl': ms, ...guardArguments(intakeName(name)) })
     let areGuarded = true
     for (const queues of [[intakeOf(name)], ...groups.map((group) => queuesOf(name, group, partitions))]) {
-      // Guess that each queue is of the same kind as the previous one, as the queues of a group usually are. Every wrong guess
-      // writes an error to the broker's log.
+      // Guess that each queue has the same arguments (current or legacy) as the previous queue, as the queues of a consumer group
+      // usually do. Every wrong guess writes an error to the broker's log.
       let isGuarded = true
       for (const queue of queues) {
         isGuarded = await declareGuardedOrLegacy(connection, options, queue, isGuarded)
@@ -215,7 +215,7 @@ export const declareDefinition = (channel: Channel, options: ResolvedOptions, to
     partitionsDiffer(topic, current, partitions),
   )
 
-/** The number of bytes that the broker retains in a topic's status stream. */
+/** The number of bytes that the broker retains in the stream that stores the statuses of a topic's messages. */
 export const statusLogBytes = 16 * 1024 ** 2
 
 /** Creates the status stream of a topic. The broker truncates the stream in whole segments. */

@@ -89,7 +89,8 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
     for (const queue of all) {
       const isOld = !(await declareGuardedOrLegacy(consuming, options, queue))
       if (isOld || (await hasQueue(consuming, options, movingQueueOf(queue).name))) pending.push({ queue, isOld })
-      // The first release had fewer queues, so this queue may just have been created and still needs its binding.
+      // The first release of Headrace declared fewer RabbitMQ queues. So this queue may just have been created, and still needs
+      // to be bound to its exchange.
       else await bindQueue(channel, options, topic, queue)
     }
     if (pending.length > 0) {
@@ -116,8 +117,8 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
 
 /**
  * Runs `run` while holding the delayed messages unacknowledged, which keeps them from expiring into the topic's intake
- * queue (the queue for messages that have no partition yet). A message that entered the intake queue just before the
- * upgrade deletes that queue would exist only in this process's memory.
+ * queue (the queue for messages that have no partition yet). The upgrade deletes the intake queue. If a message entered
+ * that queue just before the deletion, its only copy would be in this process's memory.
  */
 function withDelayQueuesHeld<T>({ consuming, options }: BrokerContext, topic: string, run: () => Promise<T>): Promise<T> {
   return withChannel(consuming, options, async (channel) => {

@@ -10,8 +10,8 @@ export type ScheduleRecord = Readonly<Record<string, number>>
 export type ScheduleRule = (record: ScheduleRecord) => { readonly appends: boolean; readonly changes: ScheduleRecord }
 
 /**
- * The maximum number of spans of already published times that are stored for a schedule. Beyond this number, the least
- * recently used span is dropped.
+ * A schedule stores the time ranges (spans) for which its messages have already been published. This is the maximum
+ * number of spans. Beyond this number, the least recently used span is dropped.
  */
 export const spansMax = 16
 
@@ -29,9 +29,8 @@ export const slots = Array.from({ length: spansMax }, (_, slot) => ({
 export const scheduleFields: readonly string[] = [latestField, ...slots.flatMap((slot) => Object.values(slot))]
 
 /**
- * The default rule for whether to publish a schedule's message for the time `at`, which is also the rule of earlier
- * releases. It appends the message if the schedule's latest published time is already stored and `at` is later than
- * that time.
+ * The default rule for whether to publish a schedule's message for the time `at`. Earlier releases use the same rule.
+ * The message is published if the schedule has stored its latest published time, and `at` is later than that time.
  */
 export const afterLatest =
   (at: number): ScheduleRule =>

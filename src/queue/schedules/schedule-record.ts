@@ -26,19 +26,19 @@ interface Span {
 }
 
 /**
- * The maximum clock skew that is tolerated between processes with different schedule definitions or different releases,
- * in milliseconds.
+ * The maximum tolerated clock skew between processes that publish the same schedule, in milliseconds. It applies if the
+ * processes have different cron expressions or time zones, or run different releases of Headrace.
  */
 const clockSkewMaxMs = 10 * 60_000
 /**
- * The placeholder for the definition (cron expression and time zone) of a span of scheduled times that an earlier
- * release published. Earlier releases did not store the definition.
+ * Marks a span of scheduled times whose schedule definition (cron expression and time zone) is unknown. Earlier
+ * releases did not store the definition when they published a schedule's messages.
  */
 const unknownDefinition = -1
 
 /**
  * Decides whether a running process publishes a schedule's message when its clock has reached the scheduled time `at`.
- * The message is appended unless the schedule's stored record is empty or shows that time as published.
+ * The message is published only if the schedule's stored record lists some published times, and `at` is not among them.
  */
 export const dueRule =
   (times: ScheduleTimes, at: number): ScheduleRule =>
@@ -62,8 +62,9 @@ export const startRule =
   }
 
 function isMissed(spans: readonly Span[], times: ScheduleTimes, at: number, now: number): boolean {
-  // Earlier releases did not store a schedule's definition (its cron expression and time zone). A span of published times from
-  // such a release is assumed to have the current definition if its latest time is one of that definition's scheduled times.
+  // A schedule's record stores the time ranges for which its messages were published. Earlier releases did not store a range's
+  // definition (the cron expression and time zone). Such a range is assumed to have the current definition if that definition
+  // schedules a message exactly at the range's end.
   const isOwn = ({ definition, to }: Span): boolean =>
     definition === unknownDefinition ? (times.upTo(to) ?? to) === to : definition === times.definition
   const wasInForce = spans[0] !== undefined && isOwn(spans[0]) && spans.some((span) => span.to < at && isOwn(span))
@@ -71,9 +72,9 @@ function isMissed(spans: readonly Span[], times: ScheduleTimes, at: number, now:
 }
 
 /**
- * Returns the time from which a schedule's recorded time span counts as published. If the span was recorded under
- * another cron expression or time zone, only its last `clockSkewMaxMs` count, because the scheduled times of that
- * definition are unknown.
+ * A schedule records the time spans for which it has published its messages. Returns the effective start of such a
+ * span. If the span was recorded under another cron expression or time zone, its scheduled times are unknown, so only
+ * the last `clockSkewMaxMs` milliseconds of the span count as published.
  */
 const startOf = ({ definition, from, to }: Span, times: ScheduleTimes): number =>
   definition === times.definition ? from : Math.max(from, to - clockSkewMaxMs)

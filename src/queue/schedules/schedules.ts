@@ -88,8 +88,8 @@ export class Schedules {
   }
 
   /**
-   * Stops all schedules. Resolves when the appends in flight have also been recorded, because the next process would
-   * otherwise append those messages again.
+   * Stops all schedules. Resolves when the scheduled messages that are being appended have also been recorded as
+   * published, because the next process would otherwise append those messages again.
    */
   close(): Promise<void> {
     for (const { lifetime } of this.#running.values()) lifetime.end()

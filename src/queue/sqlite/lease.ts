@@ -25,8 +25,8 @@ import type { LeasedPartition } from './stored-leases.ts'
 import type { TopicRow } from './rows.ts'
 
 /**
- * Selects the watchers to wake after a write. A set contains the watch keys of the affected partitions, or of the
- * messages whose status changed.
+ * Selects which of the callers that watch the queue for changes are woken after a write. If the value is a set, it
+ * contains the keys under which they watch the affected partitions, or the messages whose status changed.
  */
 export type WakeScope = ReadonlySet<string> | 'all' | 'none'
 
@@ -118,8 +118,8 @@ export class SqliteLease implements QueueLease {
 
   async extend(): Promise<boolean> {
     if (this.#isEnded) return false
-    // Extending the lease may require waking waiting consumers, because the extension can free the messages of a dead consumer or
-    // discover that the lease is lost.
+    // Waiting consumers may have to be woken after the lease is extended, because the extension can free the messages of a dead
+    // consumer or discover that the lease is lost.
     const touched = new Set<string>()
     const extend = (): boolean => {
       const isExtended = this.#engine.store.leases.extend(this.#lease, this.#ttlMs)
@@ -168,7 +168,7 @@ export class SqliteLease implements QueueLease {
     return messages
   }
 
-  /** Returns the partitions that `take` checks for messages, in the order in which it checks them. */
+  /** Returns the queue partitions from which this lease fetches messages (`take`), in the order in which they are checked. */
   #partitionsToTake(): readonly LeasedPartition[] {
     const partitions = this.partition === sharedPartition ? takeOrder(this.#takeCount) : [this.partition]
     return partitions.map((partition) => ({ ...this.#lease, partition }))

@@ -54,7 +54,7 @@ export const queueStatements = {
   releaseMessages: `update message set holder = null, interrupted = max(interrupted, ?5) where ${inPartition} and holder = ?4 and position between 1 and (
     select iif(is_bounded, reached, next) from place join member using (topic, name) where ${inPartition} and member.epoch = ?4)`,
 
-  /** Returns a row if the number of consumer groups that have a message with this id in the partition is greater than parameter ?4. */
+  /** Returns a row if more than N consumer groups have a message with this id in the partition. N is parameter ?4. */
   isThere: 'select 1 from message indexed by message_id where topic = ?1 and id = ?2 and partition = ?3 limit 1 offset ?4',
   lowest: `select min(position) as position from message where ${inPartition}`,
   put: `insert into message (topic, partition, name, position, ${fields}, due, redriven, origin)

@@ -62,7 +62,7 @@ interface CountsRow extends PlaceRow {
  * statuses are deleted faster than they are added.
  */
 const droppedMax = 10
-/** The maximum number of delayed messages that one call of `promote` moves into the partition's order. */
+/** The maximum number of delayed messages that one call of `promote` appends to their partition once their delay has ended. */
 const promotedMax = 1_000
 
 export class QueueStore {
@@ -162,7 +162,10 @@ export class QueueStore {
     return this.leases.countShared(topic, group)
   }
 
-  /** Returns true if a message is available for a lease that has already taken all messages up to position `after`. */
+  /**
+   * Returns true if the partition has a message to deliver to a lease holder that has already fetched all messages up
+   * to position `after`.
+   */
   hasNext({ topic, group, partition }: LeasedPartition, after: number): boolean {
     if (partition < 0) return this.#sql.free.get(topic.n, partition, group, 1) !== undefined
     return this.#sql.next.get(topic.n, partition, group, after, 1) !== undefined
@@ -354,8 +357,8 @@ export class QueueStore {
   }
 
   /**
-   * Returns the state for appending to a partition. If `now` is given, the delayed messages that are due by then are
-   * promoted first, so that new messages follow them.
+   * Returns the positions and message counts that are needed to append to a partition. If `now` is given, the delayed
+   * messages that are due by then are first moved into the delivery order, so that new messages follow them.
    */
   #tailOf(topic: TopicRow, group: string, partition: number, now?: number): PartitionTail {
     let place = readPlace(this.#sql, topic, group, partition)

@@ -55,7 +55,8 @@ export class StatusWriter {
   /** Stores the handler's result. Resolves when the result is visible to callers that read the message's status. */
   async writeDone(result: unknown, isRepeated: boolean): Promise<void> {
     await this.settled()
-    // An inbox skips the handler of a message that was already processed. Do not overwrite the result of the earlier run.
+    // An inbox (a table of processed message ids) skips the handler of a message that was already processed. Do not overwrite the
+    // result of the earlier handler call.
     if (result === undefined && (isRepeated || this.wasDone) && (await this.#hasResult())) return
     await this.#persist(this.#serializeResult(result))
   }

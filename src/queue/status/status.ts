@@ -51,8 +51,8 @@ const pollIntervalMs = 5_000
 const hasEnded = ({ state }: MessageStatus): boolean => state !== 'open' && state !== 'unknown'
 
 /**
- * Reads the current status of a message. On a topic that reuses ids, each publication of an id is a separate job.
- * `followedJob` is the job that was in the queue at the previous read.
+ * Reads the current status of a message. On a topic that reuses ids, each publication of an id counts separately, and
+ * is called a job. `followedJob` identifies the job that was in the queue when the status was last read.
  */
 async function readStatus(topic: QueueTopic, group: string, id: string, followedJob: string | undefined): Promise<StatusSnapshot> {
   const { status: text, queued } = await (topic.standing?.(group, id, followedJob) ?? inferQueueStatus(topic, group, id))
@@ -60,7 +60,8 @@ async function readStatus(topic: QueueTopic, group: string, id: string, followed
   if (typeof queued === 'string') return { queued, status: hasEnded(status) ? status : unknownStatus }
   if (job !== queued.job) return { queued, status: job === followedJob && hasEnded(status) ? status : openStatus }
   if (status.state === 'open' || (status.state === 'done' && job === '')) return { queued, status }
-  // Consumers of version 0.2.0 do not write the `death` field, which identifies the publication or redrive that ended as a dead letter.
+  // The status field `death` identifies which publication or redrive of the message ended as a dead letter. Consumers of version
+  // 0.2.0 do not write this field.
   const isLeaving = status.state === 'done' || (status.state === 'dead' && (death ?? queued.stay) === queued.stay)
   return { queued, isLeaving, status: isLeaving ? { ...openStatus, progress: status.progress } : openStatus }
 }
@@ -71,9 +72,9 @@ async function inferQueueStatus(topic: QueueTopic, group: string, id: string): P
 }
 
 /**
- * Reads the status of a queue message for the first time. Some engines read from a copy of the statuses, which may lack
- * the caller's latest changes. Updating that copy requires a write, so the update is skipped if a stale result is
- * harmless.
+ * Performs the first read when a caller asks for the status of a queue message. Some engines read from a copy of the
+ * statuses, which may lack the caller's latest changes. Updating that copy requires a write, so the update is skipped
+ * if a stale result is harmless.
  */
 async function readFirstStatus(
   topic: QueueTopic,

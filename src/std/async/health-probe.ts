@@ -18,8 +18,8 @@ import { errorMessage } from '../errors/thrown.ts'
  */
 const thresholdMsDefault = 2_200
 /**
- * At most this many milliseconds between two observations count toward the duration of a failure, because this process
- * may have been paused.
+ * When measuring how long a failure has lasted, the gap between two health checks counts as at most this many
+ * milliseconds, because this process may have been paused.
  */
 const gapMsMax = 1_000
 /** The interval between two polls of the health state, in milliseconds. */
@@ -114,7 +114,7 @@ export class HealthProbe {
 
   #poll(): void {
     this.#polls += 1
-    // The health probe runs detached from the lifetime, so that closing never waits for an unresponsive server.
+    // The health probe is not tracked as pending work, so that closing never waits for an unresponsive server.
     if (this.#running === null && (this.#failure !== null || this.#polls % pollsPerProbe === 0)) detach(this.probeNow())
     const reason = this.#failure !== null ? errorMessage(this.#failure.error) : this.#running !== null ? this.#noResponseReason : null
     if (reason !== null) this.#problem.record(reason)

@@ -25,8 +25,8 @@ export function warnDeprecated(line: string): void {
 }
 
 /**
- * Returns one message for each deprecated option that is set. `owner` follows the option name in the message, for
- * example 'of createQueue'.
+ * Returns one message for each deprecated option that is set. `owner` is the text that follows the option name in the
+ * message, for example 'of createQueue'.
  */
 export function deprecationMessages(owner: string, input: object, old: OldOptions): string[] {
   return Object.entries(old)
@@ -72,8 +72,8 @@ function valueIn(input: object, name: string): unknown {
 }
 
 /**
- * Returns a copy of `now` that also has the deprecated fields in `old`. These fields are not enumerable, so JSON
- * serialization and comparisons see only the current fields.
+ * Returns a copy of the object `now`, with the deprecated fields of `old` added. These fields are not enumerable, so
+ * JSON serialization and comparisons see only the current fields.
  */
 export function withOldFields<Current extends object, Old extends object>(now: Current, old: Old): Current & Old {
   const fields = Object.entries(old).map(([name, value]: [string, unknown]) => [name, { value }] as const)

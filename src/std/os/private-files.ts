@@ -190,9 +190,9 @@ function resolveSymlinks(path: string): string {
 }
 
 /**
- * Makes a lock file, a socket or their folder accessible to exactly the users who may write the file `main`. This is
- * needed because users can share `main` through its mode, and root can work on the files of other users. If `main` is
- * not given, `path` becomes private.
+ * Makes `path` (a lock file, a socket or their folder) accessible to exactly the users who may write the file `main`.
+ * This is needed because the permissions of `main` may let several users share it, and because root can work on the
+ * files of other users. If `main` is not given, `path` becomes private.
  */
 export function inheritPermissions(path: string, main?: string): void {
   const found = attempt(() => lstatSync(path))
@@ -214,8 +214,8 @@ function setOwnerAndModeNoFollow(path: string, uid: number, gid: number, mode: n
     const found = file === null ? lstatSync(path) : fstatSync(file)
     if (found.isSymbolicLink() || !isOwn(found) || (!found.isDirectory() && found.nlink > 1)) return
     const [name, chown, chmod] = file === null ? [path, lchownSync, lchmodSync] : [`/proc/self/fd/${file}`, chownSync, chmodSync]
-    // If the group could not be set, drop the group permissions so that they do not apply to the wrong group. This is unnecessary
-    // if all users have access.
+    // If the file's group could not be set, drop the group permissions so that they do not apply to the wrong group. This is
+    // unnecessary if all users have access.
     chmod(name, succeeds(() => chown(name, uid, gid)) || mode & 0o007 ? mode : mode & 0o700)
   } finally {
     if (file !== null) closeSync(file)

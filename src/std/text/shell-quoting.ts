@@ -1,8 +1,8 @@
 /** Quotes the arguments of shell commands that Headrace prints for an operator to copy and paste. */
 
 /**
- * Quotes any text as a single shell word. Like single quotes, backslashes are escaped outside of the quotes, because
- * the fish shell interprets them inside quotes.
+ * Quotes any text as a single shell word. Single quotes and backslashes are both escaped outside of the quotes, because
+ * the fish shell interprets backslashes even inside quotes.
  */
 export function shellWord(text: string): string {
   return /^[\w./-][\w@+=:,./-]*$/.test(text) ? text : `'${text.replace(/['\\]/g, "'\\$&'")}'`

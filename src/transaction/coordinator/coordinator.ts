@@ -201,8 +201,9 @@ class OpenCoordinator implements Coordinator {
         stats.recordTransaction(tx.usedDatabases, true, attempt, retriesMax)
         return result.value
       }
-      // A database that cannot prepare must be the transaction's home, which stores its decision. The coordinator learns that a
-      // server cannot prepare only from the first connection, so an early attempt may have chosen the wrong home.
+      // A database that cannot prepare must be the one that stores the transaction's decision (`tx.home`). The coordinator learns
+      // that a server cannot prepare only when it first connects, so an early attempt may have chosen the wrong database for the
+      // decision.
       const hadWrongHome =
         HeadraceError.is(result.error) && result.error.code === 'protocol-unavailable' && this.#homeFor(databases, rest.home) !== tx.home
       // An error from the caller's own code does not indicate a database problem, so it is neither retried nor counted in the statistics.
@@ -341,8 +342,8 @@ class OpenCoordinator implements Coordinator {
     } catch (error) {
       const { vote } = tx
       await tx.abort(error)
-      // After a statement failed, the callback may have thrown a different error. So the failed statement's error also determines
-      // whether to retry.
+      // The transaction's callback may have caught a failed statement's error and thrown a different one. So retry if either of
+      // the two errors is transient.
       return { error, transient: !cancellation.isCancelled && (isTransient(error) || isTransient(vote)) }
     } finally {
       scope.open = false

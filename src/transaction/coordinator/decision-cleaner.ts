@@ -109,8 +109,9 @@ export class DecisionCleaner {
   }
 
   /**
-   * Deletes each entry from the databases that `databasesOf` returns for it. The databases are called concurrently.
-   * Returns the entries that were deleted from all of their databases.
+   * Deletes the decision or commit markers of each finished transaction from the databases that `databasesOf` returns
+   * for its entry. The databases are called concurrently. Returns the entries that were deleted from all of their
+   * databases.
    */
   async #deleteFrom(
     entries: readonly CleanupEntry[],

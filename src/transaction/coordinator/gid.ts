@@ -38,14 +38,14 @@ export interface GidParts {
   readonly incarnation: string
   /** The coordinator's epoch, or null if the coordinator was created without an epoch. */
   readonly epoch: number | null
-  /** The digest of the name of the transaction's home, as computed by `homeTag(name)`. */
+  /** The digest of the name of the database or log that stores the transaction's decision, as computed by `homeTag(name)`. */
   readonly home: string
   readonly number: number
 }
 
 /**
- * The part of a global transaction id that identifies where the decision is stored, for the case that no database can
- * store one. Such a transaction writes to at most one database.
+ * The value that a global transaction id contains in place of the location of its decision, if no database can store
+ * decisions. Such a transaction writes to at most one database.
  */
 export const noHomeTag = 'nohome'
 

@@ -70,7 +70,7 @@ export class OpenTransaction implements GlobalTransaction {
   readonly #dependencies: TransactionDependencies
   readonly #start: TransactionStart
   readonly #branches: Branches
-  /** Aborts the statements in flight. It is never triggered while a decision may be in flight. */
+  /** Aborts the statements in flight. It is never triggered while the transaction's commit decision may be on its way to the database. */
   readonly #statementAbort = new AbortController()
   readonly #startedAt: number
   #state: 'open' | 'committing' | 'ended' = 'open'
@@ -209,7 +209,10 @@ export class OpenTransaction implements GlobalTransaction {
     return this.home === null ? undefined : this.#dependencies.deployment.logs.get(this.home)
   }
 
-  /** True if the caller stores the decision with its own commit in an external log. That commit runs even if no database was written to. */
+  /**
+   * True if the decision goes to a log outside the databases, and the caller writes it there with its own `decide`
+   * function. That function runs even if no database was written to.
+   */
   get #callerDecides(): boolean {
     return this.home !== null && this.#dependencies.deployment.isExternal(this.home) && this.#log?.beginDecision === undefined
   }

@@ -170,8 +170,8 @@ async function assertHomeAgrees(
     const names = branches.map(({ participant }) => participant)
     decision = knownDecision ?? (await (verdict === 'abort' ? log.decideAbort(gid, names) : log.decision(gid)))
   } catch (error) {
-    // The commit in home may still be in progress, so do not overrule home. Home is reachable: it listed its decisions a moment
-    // ago, or it reports that this decision's key is locked.
+    // The transaction's commit in home may still be in progress, so do not let the operator's choice of commit or abort overrule
+    // home. Home is reachable: it listed its decisions a moment ago, or it reports that this decision's key is locked.
     if (state !== 'away' || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
     // Home cannot be queried for the transaction's decision, so the operator's choice of commit or abort applies.
     return
@@ -212,8 +212,8 @@ async function gatherEvidence(deployment: Deployment): Promise<Evidence> {
 }
 
 /**
- * Lists the decisions of a log. Abort decisions are stored permanently and come first in the list, so the limit is
- * doubled until the list also covers the commit decisions.
+ * Lists the decisions in a decision log. Abort decisions are stored permanently and come first in the list, so the
+ * number of requested decisions is doubled until the list also covers the commit decisions.
  */
 async function listDecisions(log: DecisionLog, prefix: string): Promise<Decision[]> {
   for (let limit = decisionsMax; ; limit *= 2) {

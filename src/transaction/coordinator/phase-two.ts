@@ -123,7 +123,8 @@ export class PhaseTwo {
         // that the transaction has finished and was cleaned up.
         return log !== undefined && (await log.decision(gid)) === null ? 'ended' : 'heuristic'
       }
-      // Store the abort decision, so that evidence of this branch's conflicting result remains after this process exits.
+      // This branch has ended with the opposite result. Store the abort decision, so that evidence of the contradiction remains
+      // after this process exits.
       await log?.decideAbort(gid, task.participants)
       return 'heuristic'
     }

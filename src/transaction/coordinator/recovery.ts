@@ -103,7 +103,7 @@ interface PassState {
 /** The state that recovery remembers about a transaction from one recovery pass to the next. Times come from the monotonic clock. */
 interface Observation {
   readonly firstSeenAt: number
-  /** The database that most recently listed the gid. */
+  /** The database or decision log in which recovery most recently found this transaction. */
   listedBy: string
   /** The time when all branches of the decided transaction had confirmed. Null until then. */
   confirmedAt: number | null
@@ -160,7 +160,8 @@ export class Recovery {
     const { signal } = this.#lifetime
     while (!signal.aborted) {
       await this.runPass()
-      // A database that repeatedly fails and recovers wakes recovery often. This minimum pause between passes applies even then.
+      // Recovery is triggered each time that a database comes back, which is often if the database keeps failing. This minimum
+      // pause between two rounds of recovery applies even then.
       await clock.pause(limits.finishBaseMs, signal)
       // Add jitter, so that nodes that start together do not all poll the databases at the same time.
       const ms = limits.recoveryIntervalMs * (0.75 + random() / 2)
@@ -295,8 +296,9 @@ export class Recovery {
   }
 
   /**
-   * Deletes the decisions that one decision log no longer needs. The log lists its oldest decisions first, and these
-   * may have to be retained, so the page size is increased until a page also includes newer decisions.
+   * Deletes the transaction decisions that one decision store no longer needs. The store lists its oldest decisions
+   * first, and these may all have to be retained. So the listing is repeated with a larger limit until it also includes
+   * newer decisions.
    */
   async #cleanUpDecisions(log: DecisionLog, pass: PassState, semaphore: Semaphore): Promise<void> {
     const { limits, deployment } = this.#dependencies

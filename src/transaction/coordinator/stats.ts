@@ -1,4 +1,7 @@
-/** Counts the results of transactions, and computes the success rates that the probability model predicts, for comparison. */
+/**
+ * Counts the results of transactions. For comparison, also predicts their success rates from the success rates of the
+ * individual databases.
+ */
 import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success.ts'
 import type { Protocol } from './planner.ts'
 

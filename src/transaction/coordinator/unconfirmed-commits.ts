@@ -26,8 +26,8 @@ export async function abortUnlessDecided(log: DecisionLog, gid: string, particip
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
   const decision = await log.decideAbort(gid, participants)
   if (decision.verdict === 'commit') return 'commit'
-  // Check whether the transaction's coordinator instance is marked as retired after reading the decision, not before. Recovery
-  // marks an instance as retired before it deletes any of that instance's decisions.
+  // Read the decision first, and only then check whether the transaction's coordinator is marked as retired (unable to ever
+  // commit again). Recovery marks a coordinator as retired before it deletes any of that coordinator's decisions.
   return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
 }
 

@@ -49,13 +49,13 @@ export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
 }
 
 /**
- * The maximum number of decisions that one etcd transaction deletes. One operation is reserved for the write to the
- * `repeats` key, which prevents a late request from recreating a deleted decision.
+ * The maximum number of decisions that one etcd transaction deletes. One of the transaction's operations is reserved
+ * for writing the etcd key `repeats`, which prevents a late request from recreating a deleted decision.
  */
 const deletesMax = operationsMax - 1
 /**
- * The maximum number of attempts for a write that fails because the etcd key `repeats` has a new revision. That key
- * changes when a decision is deleted while a request for it may still arrive.
+ * The maximum number of attempts for a write of a decision that fails because the etcd key `repeats` has changed. That
+ * key changes whenever a decision is deleted that a late request could recreate.
  */
 const attemptsMax = 10
 /**
@@ -66,19 +66,19 @@ const attemptsMax = 10
 const settledGidsMax = 20_000
 
 /**
- * The etcd keys that a read returned, and the revision that the `repeats` key had at the same moment. That key is
- * written when a decision is deleted that a late request could recreate.
+ * The etcd keys that a read returned, and the revision that the etcd key `repeats` had at the same moment. Deleting a
+ * decision writes `repeats` if a late request could recreate that decision.
  */
 interface ReadResult {
   readonly items: readonly KeyValue[]
   readonly repeats: bigint
 }
 
-/** The result of one request to create a decision's key. */
+/** The result of one request to create the etcd key that stores a transaction's decision. */
 interface InsertResult {
   /**
-   * The decision that etcd now stores. Null if there is no decision, and the insert failed because the `repeats` key,
-   * which keeps late requests from recreating deleted decisions, had a new revision.
+   * The decision that etcd now stores. Null if etcd stores no decision and refused the insert because the `repeats` key
+   * had changed. That key changes when a decision is deleted, so that a late request cannot recreate the decision.
    */
   readonly stored: Decision | null
   readonly wasRetried: boolean
@@ -102,7 +102,10 @@ class EtcdDecisionLog implements EtcdDecisions {
    * recreate a deleted decision. If this revision is out of date, the next write fails once and is retried.
    */
   #repeatsRevision = 0n
-  /** The gids of transactions that were begun through this log object and have no request in flight. */
+  /**
+   * The global transaction ids (gids) of the transactions that were begun through this decision log object and have no
+   * etcd request in flight.
+   */
   readonly #settledGids = new Set<string>()
   /** The deployments whose `deployment/…` key this log has already written or found in etcd. */
   readonly #deployments = new Set<string>()

@@ -178,8 +178,9 @@ async function lockOpeningRow(database: Database, call: BranchCall, rowOperation
   const touchRow = () =>
     database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation: rowOperation, at: Date.now() }])
   if ((await touchRow()) === 1) return false
-  // Refuse this call, although the call that opens its branch (such as the `try` of a `confirm`) may be about to commit. Without
-  // the opening call's row to lock, a compensation could run concurrently with this call.
+  // Refuse this call as too early, although the call that must precede it (such as the `try` before a `confirm`) may be about to
+  // commit. That earlier call's row serves as the lock of the branch. Without the row, a compensation could run concurrently with
+  // this call.
   if (!(operation in compensatedOperationOf)) throw earlyCallError(call)
   if (await insertRow(database, call, rowOperation)) return true
   // Another call inserted the row of the branch's opening call (such as a TCC `try`) between the update and the insert above, so
@@ -189,8 +190,9 @@ async function lockOpeningRow(database: Database, call: BranchCall, rowOperation
 }
 
 /**
- * Reads the barrier rows of a branch without locking them. On MySQL, a locking read would also lock the rows of other
- * branches. No lock is needed, because every call that adds a row holds the lock on the branch's opening row.
+ * Reads the rows that record the calls which a branch has received (its barrier rows), without locking them. On MySQL,
+ * a locking read would also lock the rows of other branches. No lock is needed, because every call that adds a row
+ * holds the lock on the row of the branch's first operation, such as a TCC `try`.
  */
 async function readBranchRows(database: Database, { gid, branch }: BranchCall): Promise<BarrierRow[]> {
   const rows = await database.selectIn(table, ['gid', 'branch'], [[gid, branch]], { lock: false })

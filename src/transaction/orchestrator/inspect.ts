@@ -43,9 +43,9 @@ export async function showRun(log: SagaLog, id: string): Promise<RunStory | null
 }
 
 /**
- * Resumes a parked run, so that it retries the call that caused it to be parked. The retry counts are reset. The run
- * then has no owner, and an orchestrator that has the run's definition claims it at its next poll. Returns false if the
- * run is not parked.
+ * Resumes a parked run, so that it retries the call that caused it to be parked. The retry counts are reset. The run is
+ * then assigned to no process, and an orchestrator that has the run's definition claims it at its next poll. Returns
+ * false if the run is not parked.
  */
 export function redriveRun(log: SagaLog, id: string): Promise<boolean> {
   const record: RunRecord = { kind: 'redriven', at: Date.now() }

@@ -20,7 +20,7 @@ export interface RunError {
 export type Decision = 'forward' | 'back'
 
 export type RunRecord =
-  /** The call is about to be made. Its result may never be recorded. */
+  /** The run is about to call a step or participant. The result of that call may never be recorded. */
   | { readonly kind: 'call'; readonly branch: string; readonly operation: string; readonly attempt: number }
   | { readonly kind: 'done'; readonly branch: string; readonly operation: string; readonly result?: unknown }
   /** The call has failed and will not be retried. `certain` is true if the call is known to have had no effect. */

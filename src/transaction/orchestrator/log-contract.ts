@@ -54,13 +54,13 @@ export interface StoredRun extends NewRun {
 
 export interface RunWrite {
   readonly id: string
-  /** The epoch under which the writer owns the run. */
+  /** The epoch under which the writing process is executing the run. */
   readonly epoch: number
   /** The number of records that the writer expects the run's journal to have before this write. */
   readonly after: number
-  /** The records to append, each as JSON. The list may be empty. */
+  /** The records to append to the run's journal, each as JSON. The list may be empty. */
   readonly records: readonly string[]
-  /** If set, the write also ends or parks the run, and the run then has no owner. By default, the run continues. */
+  /** If set, the write also ends or parks the run, and the run is then assigned to no process. By default, the run continues. */
   readonly end?: { readonly status: Exclude<RunStatus, 'running'>; readonly error: string | null }
 }
 
@@ -71,7 +71,7 @@ export interface ClaimRequest {
    * assigned to no process.
    */
   readonly from: readonly string[]
-  /** The process takes over only runs whose definition has one of these names. */
+  /** The process takes over only the runs of the saga, TCC or three-phase commit definitions with these names. */
   readonly names: readonly string[]
   readonly limit: number
   /** The ids of runs that this process must not take ownership of. Default: none. */
@@ -99,8 +99,8 @@ export interface RunCensus {
 export interface OwnerHeartbeat {
   readonly owner: string
   /**
-   * The owner's heartbeat counter, which increases while the owner is alive. It is 0 for a process that owns runs but
-   * has never sent a heartbeat.
+   * The heartbeat counter of a process that executes runs. It increases while the process is alive. It is 0 for a
+   * process that has runs assigned to it but has never sent a heartbeat.
    */
   readonly beats: number
 }
@@ -110,7 +110,10 @@ export interface SagaLog {
   readonly engine: string
   /** Creates the run, unless a run with this id already exists. In both cases, the returned `run` is the run that the log now stores. */
   start(run: NewRun): Promise<{ readonly created: boolean; readonly run: StoredRun }>
-  /** Assigns running runs to an owner, and increases the epoch of each run. The least recently changed runs are claimed first. */
+  /**
+   * Assigns unfinished runs to the requesting process, and increases the epoch of each run. Only runs with the status
+   * 'running' are claimed, the least recently changed first.
+   */
   claim(request: ClaimRequest): Promise<StoredRun[]>
   append(write: RunWrite): Promise<void>
   /** Returns the runs with these ids, in no particular order. Unknown ids are skipped. */
@@ -124,8 +127,8 @@ export interface SagaLog {
    */
   census(names?: readonly string[]): Promise<RunCensus[]>
   /**
-   * Resumes a parked run: appends `record`, increases the epoch, and leaves the run without an owner. Returns false if
-   * the run is not parked.
+   * Resumes a parked run: appends `record`, increases the epoch, and leaves the run assigned to no process. Returns
+   * false if the run is not parked.
    */
   redrive(id: string, record: string): Promise<boolean>
   /**

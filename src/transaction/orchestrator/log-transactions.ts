@@ -62,8 +62,9 @@ export class LogTransactions {
         await branch.abort()
         const code = HeadraceError.is(error) ? error.code : null
         const end = code === 'transaction-unknown' ? await this.#settle(gid) : null
-        // 'engine-unavailable' means that no commit was sent, because a lost commit fails with 'transaction-unknown'. One retry
-        // is useful, because the server also terminates the session of a process that was busy for too long.
+        // 'engine-unavailable' means that the session was lost before a commit was sent, because a commit without a response
+        // fails with 'transaction-unknown' instead. Retry once, because the server may be healthy: it also terminates a session
+        // whose client process was busy for too long.
         const isFirstLoss = code === 'engine-unavailable' && ++sessionsLost === 1
         // The commit marker of a rolled-back transaction is not deleted. Its commit may still arrive, and must fail because the
         // marker already exists.

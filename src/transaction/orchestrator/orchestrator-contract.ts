@@ -93,7 +93,10 @@ export interface Orchestrator extends AsyncDisposable {
   history(id: string): Promise<unknown[]>
   /** Resumes a parked run, so that it retries the call that caused it to be parked. Returns false if the run is not parked. */
   redrive(id: string): Promise<boolean>
-  /** Polls immediately for runs without an owner. Call this, for example, after committing a transaction that used `enqueueSaga`. */
+  /**
+   * Polls immediately for runs that no orchestrator process is executing. Call this, for example, after committing a
+   * transaction that used `enqueueSaga`.
+   */
   wake(): void
   /**
    * Deletes the runs of this orchestrator's definitions that ended more than `retentionMs` ago, and returns their

@@ -79,8 +79,8 @@ class LogOrchestrator implements Orchestrator {
   /** Ends when `close()` is called. No new call is started after that. */
   readonly #lifetime = new Lifetime(closedError)
   /**
-   * Ends later than `#lifetime`, when `close()` has abandoned the remaining runs. Until then, callers of `wait()` can
-   * still receive their results.
+   * The lifetime of the `wait()` calls, which can receive the results of their runs until it ends. It ends later than
+   * `#lifetime`, when `close()` has abandoned the remaining runs.
    */
   readonly #waitersLifetime = new Lifetime(closedError)
   #starting = 0
@@ -174,7 +174,7 @@ class LogOrchestrator implements Orchestrator {
       if (run === null || run.name !== definition.storedName) throw unknownRunError()
       if (run.status !== 'completed') return { status: run.status as 'undone' | 'parked', error: errorOf(run) }
       const records = await withAbort(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
-      // The run has no records, so it was pruned after it completed.
+      // The run's journal has no records, so the run was deleted from the saga log after it completed.
       if (records.length === 0) throw unknownRunError()
       return { status: 'completed', results: definition.results(RunState.of(records)) }
     } finally {
@@ -239,8 +239,8 @@ class LogOrchestrator implements Orchestrator {
     await deadline.wait(this.#lifetime.settled())
     for (const entry of this.#entries.values()) this.#abandonEntry(entry, new RunLeft('closing'))
     this.#waitersLifetime.end()
-    // Calls in flight that start runs or claim unowned runs may still assign runs to this process. Wait for these calls, so that
-    // `leave()` below releases those runs too.
+    // Calls to the saga log that start or claim runs may still be in flight, and may assign more runs to this process. Wait for
+    // these calls, so that `leave()` below releases those runs too.
     await deadline.waitWithGrace(this.#lifetime.settled())
     await deadline.waitWithGrace(this.#ownership.leave())
   }
@@ -318,14 +318,15 @@ class LogOrchestrator implements Orchestrator {
       if (hasSlot) await this.#drive(stored, entry)
     } catch (error) {
       const abandoned = error instanceof RunLeft ? error : null
-      // The saga log may still assign the run to this process, so schedule a sweep, which finds and resumes such runs. This holds
-      // even if the run was taken over: this process may itself have taken it over, through a request whose response was lost.
+      // The saga log may still assign the run to this process, so schedule a sweep, which finds and resumes such runs. Do so even
+      // if the run was taken over: this process may itself have taken it over, through a request whose response was lost.
       if (abandoned?.why !== 'closing') this.#scheduleSweep()
       if (abandoned?.why === 'log') this.#publishEvent(stored, 'lost', runError(abandoned.cause).code)
       if (abandoned?.why === 'taken') this.#publishEvent(stored, 'lost', 'saga-taken')
     } finally {
-      // Remove the run from `#entries` in the same event loop turn in which the sweep was scheduled. A sweep reclaims the runs
-      // that are assigned to this process but are not in `#entries`, so it would otherwise miss this run.
+      // Remove the run from the runs that this process is executing (`#entries`) in the same event loop turn that scheduled the
+      // sweep. A sweep reclaims the runs that are assigned to this process but are not in `#entries`, so it would otherwise miss
+      // this run.
       if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
       if (hasSlot) this.#slots.release()
       if (this.#claims.canClaimMore) this.wake()
@@ -335,8 +336,8 @@ class LogOrchestrator implements Orchestrator {
   async #drive(stored: StoredRun, entry: RunEntry): Promise<void> {
     const definition = this.#definitions.get(stored.name)
     if (definition === undefined) return
-    // Wait for any sweep in flight, which reclaims the runs that the saga log has already assigned to this process. The sweep
-    // could claim this run again under a higher epoch, which would abort the run in the middle of its first call.
+    // Wait for any sweep in flight. A sweep reclaims the runs that the saga log has already assigned to this process. It could
+    // claim this run again under a higher epoch, which would abort the run in the middle of its first call.
     if (this.#claims.sweeping !== null) await withAbort(this.#claims.sweeping, entry.abortController.signal)
     const records = stored.records === 0 ? [] : await this.#log.records(stored.id)
     if (entry.abortController.signal.aborted) throw new RunLeft('closing')

@@ -146,7 +146,7 @@ export class OwnedRun {
     this.left.throwIfAborted()
   }
 
-  /** Writes the buffered records together with the final status of the run. */
+  /** Writes the run's buffered journal records to the saga log, together with the run's final status. */
   async end(status: 'completed' | 'undone' | 'parked', error: RunError | null): Promise<void> {
     if (this.#appendInFlight !== null) await this.#appendInFlight
     this.left.throwIfAborted()
@@ -194,7 +194,8 @@ export class OwnedRun {
       const isFinal =
         refused || (HeadraceError.is(lastError) && !lastError.retryable) || attemptsSinceRedrive >= limits.retriesMax || isAborted(spec)
       this.#publishEvent(isFinal ? 'failed' : 'retry', spec, attempt, runError(lastError).code, ms)
-      // A refusal proves that the call had no effect only on the first attempt. On a retry, an earlier attempt may have had an effect.
+      // Only a refusal of the first attempt proves that the call had no effect. If a retry is refused, an earlier attempt may
+      // have had an effect.
       if (isFinal) return this.#failedResult(spec, lastError, refused && attempt === 1)
       await this.#pause(spec, attemptsSinceRedrive, lastError)
     }

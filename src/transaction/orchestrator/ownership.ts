@@ -111,8 +111,8 @@ export class Ownership {
       const age = previousAges.get(owner) ?? new HeartbeatAge<number>()
       const ageMs = age.observe(count, now, limits.beatMs)
       this.#heartbeatAges.set(owner, age)
-      // Compare the whole prefix up to the last colon. A process without a node name is called host:pid:random, and must not be
-      // mistaken for a node that is named after the same host.
+      // Compare the whole process name up to its last colon. A process without a node name is called host:pid:random, and must
+      // not be mistaken for a node that is named after the same host.
       const isPreviousIncarnation = owner.slice(0, owner.lastIndexOf(':') + 1) === nodePrefix
       if (isPreviousIncarnation || ageMs >= limits.leaseMs) dead.push(owner)
     }

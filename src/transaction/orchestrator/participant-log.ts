@@ -206,7 +206,8 @@ class ParticipantLog implements SagaLog {
     const { reader } = this.#participant
     const found: StoredRun[] = []
     let from = after
-    // Filter by name here instead of in SQL. There are few definition names, and most runs have one of the requested names.
+    // Filter the runs by their definition's name here instead of in SQL. There are few definitions, and most runs have one of the
+    // requested names.
     for (;;) {
       const rows =
         status === undefined
@@ -407,8 +408,8 @@ const isUntranslatableCharacter = (error: unknown): boolean => HeadraceError.is(
 const isValidRunId = (id: string): boolean => runIdPattern.test(id)
 
 /**
- * Loads the existing runs that these writes refer to, and returns them by id. Missing rows are not locked, because two
- * concurrent starts of the same run conflict at the insert.
+ * Loads the existing runs that these writes refer to, and returns them by id. A run that has no row yet is not locked:
+ * if two processes start it concurrently, their inserts conflict anyway.
  */
 async function loadRuns(database: Database, writes: readonly PendingWrite[]): Promise<Map<string, StoredRun>> {
   const ids = writes.map(({ id }) => id)

@@ -1,13 +1,14 @@
 /**
- * Decides when a process claims runs from the saga log, and how many. There are two kinds of claim:
- * - A regular claim takes runs that have no owner.
+ * Decides when a process claims runs from the saga log in order to execute them, and how many. There are two kinds of
+ * claim:
+ * - A regular claim takes runs that are not assigned to any process.
  * - A *sweep* takes runs that the log has already assigned to this process, but that the process does not know about
  *   because a response was lost.
  *
  * Invariants:
  * - A scheduled sweep is never postponed or skipped, however busy the process is. No other process takes over the runs
  *   of a live process.
- * - Runs that are started in this process do not starve the runs that have no owner.
+ * - Runs that are started in this process do not starve the unassigned runs.
  */
 import { backoffMs } from '../../std/async/backoff.ts'
 import type { TransactionClock } from '../clock.ts'
@@ -33,9 +34,9 @@ export class RunClaims {
   #sweepAt = Number.POSITIVE_INFINITY
   #sweeping: Promise<unknown> | null = null
   #sweepAttempts = 0
-  /** The number of runs that have ended in this process since it last claimed unowned runs from the saga log. */
+  /** The number of runs that have ended in this process since it last claimed unassigned runs from the saga log. */
   #endedCount = 0
-  /** True if the last claim of unowned runs returned as many runs as it requested, so more such runs may be waiting. */
+  /** True if this process last asked the saga log for unassigned runs and got as many as it requested, so more such runs may be waiting. */
   #mayBeMore = false
 
   constructor(dependencies: RunClaimsDependencies) {
@@ -46,16 +47,16 @@ export class RunClaims {
     return Math.max(1, this.#sweepAt - this.#dependencies.clock.now())
   }
 
-  /** True if this process has capacity for another run, and more unowned runs are probably waiting in the saga log. */
+  /** True if this process has capacity for another run, and the saga log probably has more runs that are assigned to no process. */
   get canClaimMore(): boolean {
     const { localRuns, limits } = this.#dependencies
     return this.#mayBeMore && localRuns.size < limits.runsMax
   }
 
   /**
-   * The promise of the sweep in flight, or null. It never rejects. A sweep claims the runs that the saga log has
-   * already assigned to this process, so it may reclaim a run that this process has just started, and increase that
-   * run's epoch.
+   * The promise of the sweep in flight, or null. It never rejects. A sweep picks up runs that the saga log has assigned
+   * to this process without the process knowing. It may also claim again a run that this process has just started,
+   * which increases that run's epoch.
    */
   get sweeping(): Promise<unknown> | null {
     return this.#sweeping
@@ -72,8 +73,8 @@ export class RunClaims {
   }
 
   /**
-   * Records that a run has ended in this process. This shows that the saga log works, so the backoff is reset for
-   * sweeps, which search for runs that were assigned to this process without its knowledge.
+   * Records that a run has ended in this process. This shows that the saga log works, so the backoff between sweeps is
+   * reset. A sweep searches for runs that were assigned to this process without its knowledge.
    */
   recordRunEnded(): void {
     this.#sweepAttempts = 0
@@ -81,14 +82,15 @@ export class RunClaims {
   }
 
   /**
-   * If a sweep is due, picks up the runs that were assigned to this process without its knowledge. Then takes over
-   * unowned runs. Returns true if more runs may be available immediately. Rethrows errors from the saga log.
+   * If a sweep of the saga log is due, picks up the runs that were assigned to this process without its knowledge. Then
+   * takes over runs that are assigned to no process. Returns true if more runs may be available immediately. Rethrows
+   * errors from the saga log.
    */
   async poll(): Promise<boolean> {
     const { limits, clock, localRuns } = this.#dependencies
     if (clock.now() >= this.#sweepAt) await this.#sweep()
-    // While runs that this process started are queued for execution, reserve half of the capacity that ending runs free for
-    // unowned runs from the saga log.
+    // Each run that ends frees capacity. While runs that this process started are queued for execution, reserve half of that
+    // capacity for runs in the saga log that are assigned to no process.
     const share = Math.min(Math.ceil(this.#endedCount / 2), this.#queueCapacity())
     this.#endedCount = 0
     return this.#claim('', Math.max(limits.runsMax - localRuns.size, share))
@@ -114,15 +116,19 @@ export class RunClaims {
   }
 
   /**
-   * Returns how many more runs this process can accept. The capacity exceeds the limit for runs that are started in
-   * this process by `claimBatchMax`, so that there is always room for runs that are taken over from the saga log.
+   * Returns how many more runs this process can accept. The capacity is the limit for runs that this process starts
+   * itself, plus `claimBatchMax`. The extra capacity ensures that there is always room for runs that are taken over
+   * from the saga log.
    */
   #queueCapacity(): number {
     const { limits, localRuns } = this.#dependencies
     return limits.runsMax + limits.startsMax + limits.claimBatchMax - localRuns.size
   }
 
-  /** Claims runs from the owner `from`, or unowned runs if `from` is empty. Returns true if more such runs may be available. */
+  /**
+   * Takes over runs that are assigned to the process `from`, or to no process if `from` is empty. Returns true if more
+   * such runs may be available.
+   */
   async #claim(from: string, capacity: number): Promise<boolean> {
     const { owner, names, log, limits, localRuns, closing, onClaimed } = this.#dependencies
     const limit = Math.min(limits.claimBatchMax, capacity)

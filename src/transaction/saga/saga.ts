@@ -86,7 +86,10 @@ export interface SagaSteps<Input, Results> {
   ): SagaSteps<Input, Flat<Results & Added>>
 }
 
-/** The builder that is returned after a final step. Only final steps may follow, because the saga can no longer be undone. */
+/**
+ * The saga builder that is returned after a final step, which is a step that cannot be undone. Only final steps may
+ * follow, because the saga can no longer be undone.
+ */
 export interface FinalSagaSteps<Input, Results> {
   step<const Name extends string, Result>(
     name: Name,
@@ -232,7 +235,8 @@ async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<bool
         })
         if (end.kind === 'done') return
         failures.push(end)
-        // Record the failure immediately, because this process may give up the run before the other steps of the group finish.
+        // Record the step's failure immediately, because this process may stop executing the saga before the other steps that run
+        // in parallel have finished.
         if (end.certain && stage.length > 1) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' in the same group failed.`))
       }),

@@ -171,7 +171,8 @@ async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[]
         })
         if (end.kind === 'done') return
         failures.push(end)
-        // Record the failure immediately, because this process may give up the run before the calls to the other participants finish.
+        // Record the failure immediately, because this process may abandon the TCC transaction before the calls to the other
+        // participants finish.
         if (end.certain) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The try of another participant, '${name}', failed.`))
       }),

@@ -131,9 +131,9 @@ function foreignKeyOf(line: string): ForeignKey {
 }
 
 /**
- * Returns the table's role in cascading foreign keys. Checking the child table finds every cascade that changes rows
- * which commands read. Checking the parent table also finds cascades into undeclared tables, whose foreign keys may
- * determine whether a later write is refused.
+ * Returns whether the table is the parent or the child of a cascading foreign key. Detecting child tables finds every
+ * cascade that changes rows that commands read. Detecting parent tables also finds cascades into tables that the app
+ * has not declared. The foreign keys of those tables may determine whether a later write is refused.
  */
 function cascadesOf({ has_cascading_child }: Row, foreignKeyLines: readonly string[]): 'parent' | 'child' | null {
   if (foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line))) return 'child'

@@ -66,8 +66,8 @@ export class TableMetadataCache {
     const [schema, tableName] = splitTableName(name)
     const where = `table_schema = ${schema === null ? 'database()' : this.#quote(schema)} and table_name = ${this.#quote(tableName)}`
     const query = async (text: string) => rowsOf((await connection.run(text, { ...options, shape: `looking up the table ${name}` }))[0])
-    // Read the table's definition first. The definition is compared again after the first statement on the table, which then
-    // detects any change that happens during the following metadata queries.
+    // Read the table's definition before its other metadata. After the first statement on the table, the definition is read again
+    // and compared with this one. That detects any change made during the metadata queries below.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
     const [table] = await query(`select engine as engine from information_schema.tables where ${where}`)
     if (table === undefined && definition === null)

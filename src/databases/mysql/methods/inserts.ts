@@ -67,8 +67,8 @@ export async function insertIgnoringDuplicates(
   guards: readonly string[] = [],
 ): Promise<number> {
   const { table, target, names } = input
-  // If the connection reports matched rows, a skipped duplicate is counted like an insert. In that case the duplicates are
-  // counted in a session variable instead.
+  // If the connection counts matched rows instead of changed rows (CLIENT_FOUND_ROWS), the affected-row count does not
+  // distinguish a skipped duplicate from an insert. In that case the duplicates are counted in a session variable.
   if (!sender.countsFoundRows) return insert(sender, input, [...guards, `${names[0]} = ${target}.${names[0]}`])
   const head = insertHead(input)
   const updates = [...guards, noopAssignment('(@headrace_kept := @headrace_kept + 1) > 0', target, names[0])]

@@ -156,7 +156,7 @@ class MethodExecution implements StatementSender {
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     const literals = this.#keyLiterals(columns, keys)
     const lists = inListsOf(columns, literals)
-    // Two IN lists return the same row if they contain different keys that the server treats as equal.
+    // The same row can match two of the IN lists, if the lists contain different keys that the server treats as equal.
     const mayRepeat = lists.length > 1 && !areDistinct(columns, literals)
     const floats = lossyFloatsOf(table, options.columns)
     // Select each FLOAT again as a double under the same name. If two result columns have the same name, the row object gets the
@@ -258,9 +258,9 @@ class MethodExecution implements StatementSender {
   }
 
   /**
-   * Returns the number of input rows that matched a table row in an update, including input rows that repeat a key. The
-   * count query runs after the update, so it sees all `matched` rows and also any rows that other sessions have
-   * inserted since. Throws 'sql-conflict' if there are such new rows.
+   * Returns the number of input rows that matched a table row in an update, including input rows that repeat a key.
+   * `count` comes from a query that runs after the update. That query sees the rows that the update `matched`, and also
+   * any rows that other sessions have inserted since. Throws 'sql-conflict' if there are such new rows.
    */
   #countMatches(table: TableMetadata, matched: number, count: Row | undefined): number {
     const repeatCount = Number(count?.['again'] ?? 0)
@@ -305,8 +305,8 @@ class MethodExecution implements StatementSender {
     const distinct = new Map<string, Literals>()
     for (const key of keys) {
       const literals = columns.map((column, position) => keyLiteral(column, key[position], this.#options.quote))
-      // Include a key value even if the column's known type cannot hold it. The column may have been altered, and only running a
-      // statement detects that.
+      // Include a key value even if the column's cached type cannot hold it. The column may have been altered since its type was
+      // cached, and only running a statement detects that.
       if (!key.includes(null)) distinct.set(literals.join(), literals)
     }
     return [...distinct.values()]

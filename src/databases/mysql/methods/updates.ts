@@ -28,8 +28,8 @@ export interface Change extends KeyedTable {
 }
 
 /**
- * Returns the UPDATE statement. If keys may repeat, also returns a `count` query. Its `reached` column is the number of
- * matched table rows, and its `again` column is the number of repeated matches.
+ * Returns the UPDATE statement. If keys may repeat among the input rows, also returns a `count` query. That query's
+ * `reached` column is the number of matched table rows, and its `again` column is the number of repeated matches.
  */
 export function changeStatements(change: Change, rows: readonly Literals[]): [update: string] | [update: string, count: string] {
   const { mode, target, key, names } = change

@@ -69,7 +69,7 @@ export interface TableLocations {
   /** The user database that the tables in `location` belong to, or null if `location` contains none of Headrace's tables. */
   readonly servedDatabase: string | null
   readonly isForeign: boolean
-  /** The databases other than `location` that contain Headrace's tables for the user's database. */
+  /** The databases other than `location` that also contain a set of Headrace's tables belonging to the user's database. */
   readonly otherLocations: readonly string[]
 }
 

@@ -50,7 +50,7 @@ export const migrateDatabase = (options: MigrateOptions, context: ErrorContext, 
 export async function moveDatabase(options: MigrateOptions, context: ErrorContext, lifetime: Lifetime, to: string): Promise<string[]> {
   const messages: string[] = []
   await inMigrationSession(options, context, lifetime, async (query) => {
-    // MariaDB applies the row lock timeout when it waits for a prepared branch that has no session.
+    // MariaDB also applies the row lock timeout when a statement is blocked by a prepared branch whose session has disconnected.
     await query(`set session innodb_lock_wait_timeout = ${schemaWaitS}`)
     messages.push(...(await moveTables(query, context.name, options.headraceSchema, to)))
   })

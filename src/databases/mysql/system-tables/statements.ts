@@ -10,8 +10,8 @@ import type { Quote } from '../methods/values.ts'
 /** The maximum number of epochs in one statement. */
 const epochsMax = 10_000
 /**
- * The maximum length of a deployment name. The name must fit in its column together with the handle's name, which has
- * at most 32 characters.
+ * The maximum length of a deployment name. The name must fit in its column together with the name of the database
+ * handle, which has at most 32 characters.
  */
 const deploymentLengthMax = 160
 

@@ -54,9 +54,9 @@ export function identityOf(uniqueKeys: readonly UniqueKey[]): string {
 }
 
 /**
- * Merges the results of single-row upserts into one result. Each upsert has returned the written row's primary key (see
- * `identityOf`) in the extra column that normally lists input positions. This function replaces each primary key with
- * the positions of the input rows that wrote that row.
+ * Merges the results of single-row upserts into one result. The result of a bulk write has an extra column, which lists
+ * the positions of the input rows that wrote each row. The single-row upserts return the written row's primary key in
+ * that column instead (see `identityOf`), and this function replaces each primary key with those positions.
  */
 export function mergeRowResults(results: readonly Result[]): Result {
   const written = new Map<unknown, Row>()
@@ -71,8 +71,9 @@ export function mergeRowResults(results: readonly Result[]): Result {
 }
 
 /**
- * Returns an extra GROUP BY expression that puts each input row into a separate group if the row does not satisfy the
- * index predicate. `columns` lists the columns that the input rows provide.
+ * Returns an extra GROUP BY expression for an upsert on a partial unique index. The expression puts each input row that
+ * does not satisfy the index predicate into a separate group, so that the row is not merged with other rows. `columns`
+ * lists the columns that the input rows provide.
  */
 export function outsideIndexSql(input: InputRows, columns: readonly string[], predicate: string): string {
   return `case when (select ${predicate} is not true from ${rowToInsert(input, columns, predicate)}) then nth end`

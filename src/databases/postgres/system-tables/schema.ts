@@ -157,7 +157,7 @@ export class SystemSchema {
       this.#refusal = null
       this.#isResolved = this.#wasResolved = true
     } catch (error) {
-      // An error with a `cause` came from the server, and says nothing about the state of the tables.
+      // An error with a `cause` came from the database server, and says nothing about whether Headrace's tables are usable.
       if (!HeadraceError.is(error) || error.cause !== undefined || !refusalCodes.has(error.code)) throw error
       this.#refusal = this.#wasResolved ? unavailableError(error) : error
       this.#isResolved = false

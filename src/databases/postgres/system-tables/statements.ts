@@ -108,9 +108,9 @@ order by part for share`,
 }
 
 /**
- * Builds the statement that inserts or raises epochs. The statement changes one row per epoch. If any epoch is lower
- * than the stored epoch, the statement changes nothing and returns immediately, even if other transactions have locked
- * the rows.
+ * Builds the statement that inserts or raises the stored epochs of partitions. The statement changes one row per
+ * partition. If any given epoch is lower than its partition's stored epoch, the statement changes nothing and returns
+ * immediately, even if other transactions have locked the rows.
  */
 export const raiseEpochsPart = (epochs: readonly PartitionEpoch[]): PipelineStatement => ({
   text: `insert into headrace.headrace_epoch as seen (deployment, part, epoch)

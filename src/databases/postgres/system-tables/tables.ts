@@ -46,9 +46,9 @@ export const systemTables: Tables = {
 }
 
 /**
- * Returns the migration steps that are required for the version in the 'tables' row of `headrace_meta`. The steps that
- * create home's tables leave that version at 1, because a database that is not a home works with or without those
- * steps.
+ * Returns the migration steps that a database needs, given the version in the 'tables' row of `headrace_meta`. The
+ * steps that create home's tables do not raise that version above 1, because a database that is not a home works with
+ * or without those steps.
  */
 export const systemTablesFor = (version: number): Tables =>
   version === 1 ? { ...systemTables, steps: systemTables.steps.slice(0, 1) } : systemTables
@@ -93,9 +93,9 @@ const ownershipCheckSql = (app: string | undefined): string =>
   end;`
 
 /**
- * Returns PL/pgSQL that fails the migration if the app already has tables for a later schema of the search path. Nodes
- * use the first tables that they find along the path, so new tables for the first schema would hide the existing
- * tables.
+ * Returns PL/pgSQL that fails the migration if Headrace's tables for this app already exist for a schema later in the
+ * search path. Nodes use the first tables that they find along the path, so new tables for the first schema would hide
+ * the existing tables.
  */
 const refuseHidingHome = (app: string): string => `declare other text; is_ours boolean;
 begin
@@ -108,10 +108,13 @@ begin
 end;`
 
 /**
- * Returns PL/pgSQL that fails the migration if it would create a second, empty home in addition to the Headrace tables
- * that the search path finds. New tables are allowed if the existing tables belong to another app. If the existing
- * tables may belong to this app and are in a dedicated schema, new tables are allowed only in two cases: the existing
- * tables are unused, or the app's name is unknown and an option has chosen their schema.
+ * Returns PL/pgSQL that fails the migration if the search path already finds Headrace tables, and the migration would
+ * create a second, empty home. New tables are allowed if the existing tables belong to another app. If the existing
+ * tables may belong to this app and are in a dedicated schema, new tables are allowed only in two cases:
+ *
+ * - The existing tables are unused.
+ * - The app's name is unknown, and the existing tables are in a schema that was chosen with an option instead of by
+ *   default.
  */
 const refuseSecondHome = (
   app: string | undefined,

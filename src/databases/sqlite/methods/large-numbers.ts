@@ -82,8 +82,9 @@ export class LegacyKeys {
   }
 
   /**
-   * Rewrites the keys for a database method that may insert rows. Earlier releases stored a large integer in a text
-   * column with a trailing '.0', and the new rows must conflict with such rows on every unique key.
+   * Rewrites the key values of rows that a database method may insert, to match the form in which they are already
+   * stored. Earlier releases stored a large integer in a text column with a trailing '.0', and a new row with the same
+   * integer must still conflict with the stored row on every unique key.
    */
   forInsert(table: string, rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
@@ -91,8 +92,8 @@ export class LegacyKeys {
   }
 
   /**
-   * Returns the table's text columns and their unique keys. Returns null if these rows cannot match a key that an
-   * earlier release stored as a large integer with a trailing '.0'.
+   * Returns the table's text columns, and the unique keys that include them. Earlier releases stored a large integer in
+   * a text column with a trailing '.0'. Returns null if the given rows cannot match such a stored value.
    */
   #tableFor(table: string, rows: PackedRows): TextKeyInfo | null {
     if (!rows.isUniform || !rows.values.some(isLargeInteger)) return null
@@ -123,8 +124,9 @@ export class LegacyKeys {
     const spellings = columns.map((column, index) => {
       if (!textColumns.has(column) || !key.includes(column)) return null
       const numbers = rows.values.filter((value, at) => at % width === index && isLargeInteger(value))
-      // Search the table here for numbers in the text format of earlier releases, but only for a single-column key. A column of a
-      // composite key may not be the first column of any index, so searching it would scan the whole table.
+      // Earlier releases stored large numbers in text columns in a different format. Search the table here for that format, but
+      // only for a single-column key. A column of a composite key may not be the first column of any index, so searching it would
+      // scan the whole table.
       return this.#legacySpellings(numbers, key.length === 1 ? { table, column } : null)
     })
     if (spellings.every((each) => each === null)) return rows

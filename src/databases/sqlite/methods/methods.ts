@@ -42,7 +42,7 @@ export type PackedCall = MethodCall<PackedRows>
 
 /** The maximum number of cached prepared statements per connection. The least recently used statement is evicted first. */
 const statementsMax = 256
-/** The numbers of rows per INSERT statement. Rows that do not fill a statement of one size use the next smaller size. */
+/** The allowed sizes of a multi-row INSERT statement, in rows. Leftover rows that do not fill a statement use the next smaller size. */
 const insertSizes = [32, 8, 1]
 /** The maximum number of parameters in a multi-row INSERT, so a wide table gets fewer rows per statement. SQLite's own limit is 32,766. */
 const parametersMax = 4_096

@@ -109,7 +109,7 @@ const hasTable = (database: DatabaseSyncInstance, table: string): boolean =>
 
 /** Throws 'database-claimed' if the file belongs to an app. */
 export function refuseAppFile(name: string, path: string, database: DatabaseSyncInstance): void {
-  // An app that uses the journal of version 0.1.0 marks its files with rows in headrace_partition.
+  // An app that uses the journal of version 0.1.0 records in headrace_partition that a SQLite file belongs to it.
   const hasJournal = hasTable(database, 'headrace_partition') && database.prepare('select 1 from headrace_partition').get() !== undefined
   if (!hasJournal && !hasTable(database, 'headrace_home')) return
   throw new HeadraceError(

@@ -157,7 +157,8 @@ function removeWal(path: string): void {
 
 /** Takes a snapshot of each of the app's SQLite files. Home's snapshot is last in the list. */
 async function takeSnapshots(home: string): Promise<{ readonly snapshots: readonly FileSnapshot[]; readonly isRunning: boolean }> {
-  // Check on every attempt whether the app is running, because an app that is starting may be killed.
+  // Check on every attempt to take the snapshots whether the app is running, because an app that is starting may be killed
+  // between attempts.
   for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {
     if (isBeingReplaced(home)) finishRestore(home)
     const release = acquireSharedLock(home)
@@ -176,8 +177,8 @@ async function takeSnapshots(home: string): Promise<{ readonly snapshots: readon
 }
 
 /**
- * Takes snapshots of all files. Returns null if the app was starting meanwhile, because the redo in home then cannot
- * bring the other files up to date.
+ * Takes snapshots of all of the app's SQLite files. Returns null if the app was starting meanwhile, because the redo in
+ * home then cannot bring the other files up to date.
  */
 function trySnapshots(home: string, isRunning: boolean): FileSnapshot[] | null {
   const snapshots: FileSnapshot[] = []

@@ -179,7 +179,10 @@ export class Commands {
   }
 }
 
-/** Computes the checksum seed from the columns other than `entry`, so that the checksum also covers these columns. */
+/**
+ * Computes the seed for the checksum of a stored command (the `entry` column) from the row's other columns, so that the
+ * checksum also covers those columns.
+ */
 function checksumSeedOf({ position, key, parked }: Pick<CommandRow, 'position' | 'key' | 'parked'>): number {
   return crc32(`${position} ${parked} ${key}`)
 }

@@ -46,7 +46,7 @@ class Shard {
   /** The row number in each slot of the hash table. Row numbers start at 1. */
   #rows = new Float64Array(slotsMin)
   #live = 0
-  /** The number of slots that are not empty: live entries, plus tombstones of removed entries. */
+  /** The number of hash table slots that are not empty: live entries, plus tombstones of removed entries. */
   #used = 0
 
   add(hash: number, row: number): void {

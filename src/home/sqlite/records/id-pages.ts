@@ -16,8 +16,8 @@ import type { AppFile } from '../file.ts'
 const idsPerPage = 4_096
 const bytesPerId = 8
 /**
- * Outcomes expire together with the index page that lists their ids. A page is written before it is full if its
- * outcomes would otherwise exceed their retention time by this fraction.
+ * Outcomes expire together with the index page that lists their ids, so a page that fills slowly delays their expiry. A
+ * page is written before it is full if that delay would exceed this fraction of the retention time.
  */
 const overdueShareMax = 1 / 4
 const rowMask = 2 ** 24 - 1
@@ -53,9 +53,9 @@ export class IdPages {
   readonly #file: AppFile
   readonly #index: FingerprintIndex | null
   /**
-   * The last outcome row number in each stored page of command ids. In the in-memory index from id fingerprints to page
-   * numbers, the first of these pages has the number `#dropped`, and the ids that are not yet in a page have the number
-   * after the last page.
+   * For each stored page of command ids, the number of the last outcome row that the page refers to. The in-memory
+   * index maps hashes of ids to page numbers. In that index, the first of these pages has the number `#dropped`. The
+   * ids that are not yet in a page are indexed under the number that follows the last page.
    */
   readonly #lastRows: number[] = []
   #dropped = 0
@@ -70,8 +70,8 @@ export class IdPages {
    */
   #tail: number[] = []
   /**
-   * The commit times of the oldest and the newest command id that is not yet written to a page of ids on disk, measured
-   * in the total time that home has been open.
+   * The commit times of the oldest and the newest of the command ids that are not yet written to a page of ids on disk.
+   * Both times are on a clock that runs only while home is open.
    */
   #tailOpenMs = 0
   #lastOpenMs = 0
@@ -107,7 +107,7 @@ export class IdPages {
     return this.#size
   }
 
-  /** The number of the last outcome row whose ids have been written to a page of ids on disk. Null if there are no pages. */
+  /** The number of the last outcome row whose command ids have been written to the on-disk id index. Null if that index has no pages. */
   get last(): number | null {
     return this.#lastRows.at(-1) ?? null
   }
@@ -128,8 +128,8 @@ export class IdPages {
   }
 
   /**
-   * Adds command ids to the index like `addToTail`, but only when the open transaction commits. Also writes the ids
-   * that are only in memory to a page on disk, if there are enough of them to fill one.
+   * Adds command ids to the in-memory index when the open transaction commits. Also writes the ids that are only in
+   * memory to an index page on disk, if there are enough of them to fill one.
    */
   insert(pairs: readonly number[], openMs: number): void {
     this.#file.afterCommit(() => this.addToTail(pairs, openMs))
@@ -172,21 +172,24 @@ export class IdPages {
   }
 
   /**
-   * Returns true if the command ids that are not yet written to a page on disk are too old to wait until they fill a
-   * page. Their outcomes would otherwise be stored much longer than their retention.
+   * Command ids are written to the on-disk id index in pages. Returns true if the unwritten ids are too old to wait
+   * until they fill a page. Their outcomes would otherwise be stored much longer than the retention period.
    */
   isTailOverdue(openMs: number, retentionMs: number): boolean {
     return this.#tail.length > 0 && openMs - this.#tailOpenMs >= retentionMs * overdueShareMax
   }
 
-  /** Writes the command ids that are not yet on disk in a page of the id index as a new page, even if that page is not full. */
+  /**
+   * Writes a new page of the id index to disk, even if the page is not full. The page lists the command ids that no
+   * stored page contains yet.
+   */
   flushTail(): void {
     if (this.#tail.length > 0) this.#writePage(this.#tail, this.#lastOpenMs)
   }
 
   /**
    * Returns the range of outcome rows that the oldest stored page of command ids covers. Returns null unless that page
-   * was written at or before `openMsMax`, which is measured in the total time that home has been open.
+   * was written at or before `openMsMax`, a time on a clock that runs only while home is open.
    */
   oldest(openMsMax: number): { readonly first: number; readonly last: number } | null {
     const [last] = this.#lastRows
@@ -196,8 +199,9 @@ export class IdPages {
   }
 
   /**
-   * Removes the command ids up to and including outcome row `row` from the oldest stored page of id fingerprints, and
-   * returns their number. The ids stay in the in-memory index until the whole page is deleted.
+   * Removes command ids from the oldest page of the on-disk id index, and returns how many were removed. Only the ids
+   * of the outcome rows up to and including `row` are removed. The ids stay in the in-memory index until the whole page
+   * is deleted.
    */
   dropUpTo(row: number): number {
     const page = this.#read(this.#lastRows[0] as number)

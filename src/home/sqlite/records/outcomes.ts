@@ -15,8 +15,9 @@ import { IdPages } from './id-pages.ts'
 
 const outcomesPerRow = 32
 /**
- * The number of bytes of expired rows that one call deletes, which blocks the event loop for about a millisecond. If
- * twice the size of the last batch is more, that amount is deleted instead, so that expiry keeps up with the writes.
+ * The number of bytes of expired outcome rows that are deleted in one step. Such a step blocks the event loop for about
+ * a millisecond. A step deletes twice the size of the last batch if that is more, so that expiry keeps up with the
+ * writes.
  */
 const dropBytes = 256 * 1024
 
@@ -107,11 +108,11 @@ export class Outcomes {
   }
 
   /**
-   * Deletes the first outcome rows of the given range, which must be the rows that the oldest stored page of ids refers
-   * to. Returns the number of outcomes that were removed.
+   * Deletes some outcome rows from the start of the given range, and returns the number of outcomes that were removed.
+   * The range must be the rows of the oldest page in the on-disk index of command ids.
    *
-   * A failed outcome is appended again if `stays` returns true for its position. If `stays` is null, no outcome is
-   * retained, and the rows are not read.
+   * A failed outcome is kept, by appending it again, if `stays` returns true for its command's position. If `stays` is
+   * null, no outcome is retained, and the rows are not read.
    */
   dropSome(
     { first, last }: { readonly first: number; readonly last: number },

@@ -73,7 +73,10 @@ export class Records {
     this.#park(this.commands.remove(positions).map(({ entry }) => ({ ...entry, suspect: true })))
   }
 
-  /** Adds the given deltas, which may be negative, to the attempt count and the kill count of a parked command. */
+  /**
+   * Adds the given deltas, which may be negative, to two counts of a parked command: its attempts, and the times that
+   * the owner process was killed externally while the command ran alone.
+   */
   adjustAttempts(position: number, attempts: number, kills: number): void {
     this.#park(
       this.commands

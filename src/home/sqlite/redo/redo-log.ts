@@ -45,8 +45,8 @@ export class RedoLog {
   }
 
   /**
-   * Returns the batch that a file must already contain, because the redo up to that batch has been deleted. Returns
-   * null if home has no record of the file.
+   * Returns the number of the batch that a SQLite file must already contain, because the redo up to that batch has been
+   * deleted. Returns null if home has no record of the file.
    */
   requiredBatch(name: string): number | null {
     const row = this.#file.statement('select has from headrace_member where name = ?').get(name) as { has: number } | undefined

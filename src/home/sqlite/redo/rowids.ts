@@ -60,9 +60,9 @@ function triggersOf({ target, keys, rowid }: StoredTable, index: number): string
 }
 
 /**
- * Builds the query that returns, as JSONB, the rowids and keys of the table's rows that the batch inserted or gave a
- * new key or rowid. JSON has no blobs, so a blob becomes an array that holds its hex string. `quote` preserves all
- * digits of a real.
+ * Builds a query for the table's rows that the batch inserted, or whose key or rowid it changed. The query returns
+ * their rowids and keys as JSONB. JSON has no blobs, so a blob becomes an array that holds its hex string. `quote`
+ * preserves all digits of a real.
  */
 function listQuery({ target, keys, rowid }: StoredTable, index: number): string {
   const values = keys.map(

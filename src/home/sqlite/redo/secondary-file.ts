@@ -28,8 +28,8 @@ import { type Prepare, quoted } from './stored-table.ts'
 const numbersTable = 'headrace_numbers'
 
 /**
- * Records the last batch that was applied to a SQLite file without Headrace's current metadata row (the file marker),
- * such as a file from the first release. Changes to `table` are skipped when redo is replayed.
+ * Records the last applied batch in a SQLite file that lacks Headrace's current metadata row (the file marker), such as
+ * a file from the first release. `table` stores that batch number, and changes to it are skipped when redo is replayed.
  */
 interface LegacyMarker {
   readonly table: string

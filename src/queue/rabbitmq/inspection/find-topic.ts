@@ -77,8 +77,8 @@ async function declaredPartitions(connection: RabbitConnection, options: Resolve
 export async function definedPartitions(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<number> {
   if (!(await hasQueue(connection, options, definitionName(topic)))) throw topicUnknown(topic)
   try {
-    // Declare the queue that records the number of partitions with the invalid length -1, so that the broker's error reveals the
-    // real number. This cannot create the queue, even if it has just been deleted.
+    // One queue of the topic stores the number of partitions as its maximum length. Declare that queue with the invalid length
+    // -1, so that the broker's error reveals the real number. This cannot create the queue, even if it has just been deleted.
     await withChannel(connection, options, (channel) => declareDefinition(channel, options, topic, -1))
   } catch (error) {
     const known = HeadraceError.is(error) && error.code === 'topic-differs' ? error.details?.['partitions'] : undefined

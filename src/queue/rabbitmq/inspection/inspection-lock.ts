@@ -20,8 +20,8 @@ export interface InspectionHost extends BrokerContext {
 const retryBaseMs = 10
 const retryMaxMs = 80
 /**
- * How long a cached message count may be used in place of a current count, in milliseconds. This is longer than the
- * broker keeps the connection of a frozen process open by default.
+ * How long a queue's cached message count may be used while an inspection of the queue prevents a current count, in
+ * milliseconds. By default, the broker closes the connection of a frozen process sooner than this.
  */
 const countAgeMsMax = 120_000
 
@@ -84,7 +84,8 @@ export class InspectionSafeCounts {
     if (state.consumers > 0) {
       const last = this.#last.get(queue)
       const isRecent = last !== undefined && performance.now() - last.at < countAgeMsMax
-      // The message count is at least 1, because an inspection is consuming this queue, and an inspection never consumes an empty queue.
+      // The queue counts as having at least 1 message, because an operator's inspection is reading its messages, and an
+      // inspection never reads an empty queue.
       if (isRecent && (await countLockHolders(host, channel)) > 0) return Math.max(last.ready, state.ready, 1)
       state = await withInspectionLock(host, (lockChannel) => queueStateOf(lockChannel, host.options, queue))
     }

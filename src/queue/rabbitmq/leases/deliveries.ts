@@ -27,8 +27,8 @@ interface Source {
 }
 
 /**
- * How long to expect another delivery after a message was acknowledged while the prefetch was full, in milliseconds.
- * After this time, the queue is assumed to be empty.
+ * How long to wait for the broker's next delivery after an acknowledgement has freed space in a full prefetch window,
+ * in milliseconds. After this time, the queue is assumed to be empty.
  */
 const nextDeliveryMs = 100
 
@@ -36,7 +36,7 @@ export class Deliveries {
   readonly #sources: ReadonlyMap<number, Source>
   /** The unacknowledged messages, indexed by position, in the order of delivery. */
   readonly #held = new SequenceMap<Delivered>()
-  /** The number of `take` calls that returned messages. */
+  /** The number of `take` calls that returned messages. It determines which message priority the next call checks first. */
   #takeCount = 0
 
   constructor(partitions: readonly number[]) {
@@ -101,8 +101,8 @@ export class Deliveries {
   }
 
   /**
-   * Makes a message available to `take` again after `take` or `withdraw` removed it from the available messages, unless
-   * the message has been acknowledged in the meantime.
+   * Puts a message back among those that `take` can return, after `take` or `withdraw` removed it. Does nothing if the
+   * message has been acknowledged in the meantime.
    */
   offerAgain(delivered: Delivered): void {
     if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).untaken.push(delivered)

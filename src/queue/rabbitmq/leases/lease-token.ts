@@ -48,8 +48,8 @@ interface LeaseRecord {
   readonly nonce: string
   readonly epoch: number
   /**
-   * The highest position that may have been assigned to a message of the partition. It is 0 in a record that only
-   * requests the lease (a claim).
+   * The highest position that may have been assigned to a message of the partition. It is 0 in a lease record that only
+   * requests the partition's lease (a claim).
    */
   readonly reserved: number
   readonly isHeld: boolean
@@ -58,8 +58,9 @@ interface LeaseRecord {
 }
 
 /**
- * A process requests the lease by publishing a *claim* message and receiving it back. These limits are how long to wait
- * for a claim after the broker has confirmed it, in milliseconds, and the maximum number of claims to send.
+ * A process requests a partition's lease by publishing a *claim* message and receiving it back. The first limit is how
+ * long to wait for that message after the broker has confirmed it, in milliseconds. The second is the maximum number of
+ * claim messages to send.
  */
 const claimWaitMs = 200
 const claimsMax = 6
@@ -128,7 +129,7 @@ export class LeaseToken {
     return this.#previousDied
   }
 
-  /** The position after which the message positions of this lease start. */
+  /** This lease numbers the messages that it delivers, starting after this position. */
   get base(): number {
     return this.#base
   }
@@ -153,8 +154,8 @@ export class LeaseToken {
   }
 
   /**
-   * Stores attempt counts by message id in the lease record. Resolves when they are persisted, so that the next holder
-   * of the lease will see them.
+   * Stores the attempt counts of messages, by message id, in the persisted state of the partition's lease. Resolves
+   * when they are persisted, so that the next holder of the lease will see them.
    */
   async recordAttempts(entries: readonly (readonly [id: string, tries: Tries])[]): Promise<void> {
     for (const [id, { attempts, crashes }] of entries) this.#attemptCounts.set(id, [attempts, crashes])
@@ -178,8 +179,8 @@ export class LeaseToken {
   }
 
   /**
-   * Releases the lease, and records for the next holder that this holder did not crash. `last` is the last position
-   * that was assigned. The next holder's positions start after it.
+   * Releases the partition's lease, and records for the next holder that this holder did not crash. `last` is the last
+   * position that was assigned to a message. The next holder's positions start after it.
    */
   async release(last: number): Promise<void> {
     this.#stopRenewing()
@@ -206,8 +207,8 @@ export class LeaseToken {
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
       if (this.#lifetime.isClosed || claims >= claimsMax) return false
     const records = [...this.#heldRecords].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
-    // Select the current lease record by its epoch, because a record that an earlier holder published can arrive after the
-    // records of the next holder.
+    // Find the message that records the current lease by its epoch, not by order of arrival. A message that an earlier lease
+    // holder published can arrive after the messages of the next holder.
     const newest = Math.max(...records.map(({ epoch }) => epoch))
     const last = records.findLast(({ epoch }) => epoch === newest)
     // Using the wall clock keeps the epoch increasing even if the RabbitMQ queue that stores the previous epoch has been deleted.
@@ -225,8 +226,9 @@ export class LeaseToken {
 
   /**
    * Replaces the lease record (the message that stores the lease's state) before it gets too old. A broker that is low
-   * on memory accepts no new record, but it needs its consumers more than ever. In that case the lease is kept, and the
-   * next interval retries. The lease is lost if a confirmed record is not delivered back to this lease holder.
+   * on memory accepts no new record. The lease is then kept, because the broker needs its consumers to drain the
+   * queues, and the replacement is retried at the next interval. The lease is lost if the broker confirms a new record
+   * but does not deliver it back to this lease holder.
    */
   async #renew(): Promise<void> {
     if (!(await this.#reserve().catch(isRetryable))) this.#lifetime.end()
@@ -269,8 +271,9 @@ export class LeaseToken {
   }
 
   /**
-   * Publishes a record to the lease's queue, and waits until the broker delivers it back to this consumer. Returns
-   * false if the record does not arrive in time, or if the lease is lost.
+   * Publishes a control message (`LeaseRecord`) to the RabbitMQ queue that implements the lease, and waits until the
+   * broker delivers it back to this consumer. Returns false if the message does not arrive in time, or if the lease is
+   * lost.
    */
   async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number, nonce = newNonce()): Promise<boolean> {
     const record: LeaseRecord = { ...content, nonce }

@@ -101,8 +101,8 @@ export abstract class RabbitLease implements QueueLease {
   abstract record(records: readonly Tried[]): Promise<boolean>
   abstract putBack(message: QueueMessage, counts: Tries, delayMs: number): Promise<void>
   /**
-   * Refreshes the messages that this lease holds, so that none stays unacknowledged until the broker's consumer
-   * timeout. `lifetime.settled()` waits for a refresh that is in progress.
+   * Has the broker deliver this lease's long-held messages anew, so that no delivery stays unacknowledged until the
+   * broker's consumer timeout. `lifetime.settled()` waits for such a refresh if one is in progress.
    */
   protected abstract refresh(): Promise<void>
   /** Removes a message from `deliveries` when the message is acknowledged. */
@@ -189,8 +189,8 @@ export abstract class RabbitLease implements QueueLease {
   }
 
   /**
-   * Acknowledges all delivered messages, including the messages that `take` has not returned yet. Returns how many
-   * messages were unacknowledged.
+   * Acknowledges all messages that the broker has delivered, including those that the consumer has not fetched with
+   * `take` yet. Returns how many messages were unacknowledged.
    */
   async discardAll(): Promise<number> {
     const count = this.deliveries.all().length

@@ -26,8 +26,8 @@ import { partitionQueueName } from '../topology.ts'
 import { headerNumber, idOf, redrivenHeader, dedupeKeyOf } from '../message-format.ts'
 
 /**
- * The fraction of the consumer timeout after which unacknowledged messages are refetched. The refetch happens late,
- * because a policy may limit how often a message is delivered.
+ * The fraction of RabbitMQ's consumer timeout after which unacknowledged messages are requeued and fetched again. This
+ * is done late, because a broker policy may limit how often a message is delivered.
  */
 const ageShareMax = 2 / 3
 
@@ -106,8 +106,8 @@ export class OrderedLease extends RabbitLease {
   protected override deliver(raw: ConsumeMessage, partition: number): void {
     const awaited = this.#awaitingRedelivery.pop()
     if (awaited !== undefined) return this.#onRedelivered(awaited, raw)
-    // The lease reserves so many message positions that they should never run out. This check guarantees that no position is ever
-    // assigned twice.
+    // The partition's lease reserves a range of message positions, which is so large that it should never run out. If it does,
+    // treat the lease as lost, so that no position is ever assigned twice.
     if (this.lastPosition >= this.#token.reserved) return this.markLost()
     super.deliver(raw, partition)
   }
@@ -150,16 +150,16 @@ export class OrderedLease extends RabbitLease {
     try {
       await this.#flushAcks()
     } catch {
-      // No message has been requeued yet, so the next periodic check can retry the switch to a new channel. Do not await the
-      // closing of the unused channel, because acknowledgements are blocked until this method returns.
+      // The switch to a new AMQP channel has failed before any message was requeued, so the next periodic check can retry it. Do
+      // not await the closing of the unused new channel, because acknowledgements are blocked until this method returns.
       return detach(closeChannel(options, next))
     }
     lifetime.throwIfClosed()
     this.channel = this.watchChannel(next)
     this.#awaitingRedelivery = this.deliveries.all().reverse()
     await closeChannel(options, old)
-    // Check that all messages are back in the queue. A policy may have evicted them, and handlers must not keep processing
-    // messages that have become dead letters.
+    // Check that all unacknowledged messages are back in the queue. A RabbitMQ policy may have evicted them, and handlers must
+    // not keep processing messages that have become dead letters.
     if (!(await lifetime.untilClosed(waitForRequeue(next, options, this.#queue, this.#awaitingRedelivery.length, options.timeoutMs))))
       return this.markLost()
     await lifetime.untilClosed(this.consume(firstTag, this.#queue, this.partition, options.prefetch))

@@ -38,8 +38,8 @@ const waitShareMax = 1 / 6
 const parkShareMax = 2 / 3
 
 /**
- * The minimum number of acknowledgements that the broker forwards to a queue immediately, and the approximate time for
- * which it may delay further acknowledgements, in milliseconds.
+ * The broker forwards at least `immediateAcksMin` acknowledgements to a queue immediately. It may delay further
+ * acknowledgements for about `ackFlushMs` milliseconds.
  */
 const immediateAcksMin = 30
 const ackFlushMs = 250
@@ -52,14 +52,14 @@ const fillWaitMsMax = 1_000
 const fillPollMs = 5
 
 /**
- * The maximum number of requeued messages that the lease remembers. A requeued message is redelivered as interrupted if
- * it is not remembered, or if it goes to another consumer.
+ * The maximum number of requeued messages that the lease remembers having requeued itself. On redelivery, a requeued
+ * message counts as interrupted by a crash if it is not remembered, or if it goes to another consumer.
  */
 const requeuedMax = 20_000
 
 /**
- * True if a message that waits in this lease for its next attempt cannot be handled again immediately, because it was
- * interrupted by a crash or its retry is not yet due.
+ * True if a message that this consumer keeps for its next attempt cannot be handled again immediately. Either a crash
+ * interrupted its last attempt, or its retry is not yet due.
  */
 const staysParked = ({ held, dueAt }: Requeue): boolean => held.raw.fields.redelivered || dueAt > Date.now()
 
@@ -73,11 +73,11 @@ export class SharedLease extends RabbitLease {
   #firstPrefetch = 0
   #overdue = 0
   /**
-   * The messages that stay in this lease until their next attempt, because the broker is not accepting republished
-   * copies. Each maps to the function that cancels its retry timer, or to null if it has no timer.
+   * The messages that this consumer keeps until their next attempt, because the broker is not accepting the copies that
+   * would requeue them. Each message maps to the function that cancels its retry timer, or to null if it has no timer.
    */
   readonly #parked = new Map<Requeue, (() => void) | null>()
-  /** The retry state of the messages that this lease has requeued, by message id and job. */
+  /** The retry state of the messages that this lease has requeued, by message id and job (one publication of that id). */
   readonly #requeued = new Map<string, Omit<Requeue, 'held'> & { readonly isInterrupted: boolean }>()
 
   /**
@@ -147,7 +147,7 @@ export class SharedLease extends RabbitLease {
 
   /**
    * Republishes the unfinished messages as new copies before the lease is released. If the broker redelivered them
-   * instead, they would count as interrupted.
+   * instead, they would count as interrupted by a consumer's crash.
    */
   protected async finish(): Promise<void> {
     if ((await withTimeout(this.#stopConsuming(), finishMsMax)) === timedOut) return
@@ -155,8 +155,9 @@ export class SharedLease extends RabbitLease {
     this.#clearParked()
     const fresh = this.deliveries.all().filter(({ raw }) => !raw.fields.redelivered)
     await this.#sendBack(fresh.map((held) => parked.get(held) ?? requeueUnstarted(held)))
-    // These messages were acknowledged one by one, because unacknowledged messages lie between them. Cancelling a consumer would
-    // prove that the broker has passed all acknowledgements to its queues. But no consumer is left, so wait for a fixed time.
+    // The broker may still be buffering acknowledgements. They were sent one by one, because unacknowledged messages lie between
+    // the acknowledged ones. Cancelling a consumer would prove that the broker has passed them all to its queues. But no consumer
+    // is left, so wait for a fixed time.
     if (this.unflushedAcks > immediateAcksMin) await pause(ackFlushMs)
   }
 
@@ -165,9 +166,9 @@ export class SharedLease extends RabbitLease {
   }
 
   /**
-   * Returns messages to their queues as copies. If a queue refuses a copy that is not delayed, the copy goes to the
-   * group's `again` queue, which publishers cannot fill. Messages that still cannot be returned stay unacknowledged
-   * with this consumer.
+   * Requeues messages by publishing copies of them. If a queue refuses a copy that is not delayed, the copy goes to the
+   * consumer group's extra queue named `again`, which ordinary publishers cannot fill up. Messages that still cannot be
+   * requeued stay unacknowledged with this consumer.
    */
   async #sendBack(messages: readonly Requeue[]): Promise<void> {
     const { name } = this.host
@@ -214,8 +215,8 @@ export class SharedLease extends RabbitLease {
       message,
       isInterrupted ? null : this.lifetime.after(Math.max(0, dueAt - Date.now()), 'idle', () => this.#unpark(message)),
     )
-    // Wake a `take` call that is waiting for messages. It raises the prefetch count, because the message that stays in this lease
-    // until its retry uses up part of that count.
+    // Wake a `take` call that is waiting for messages, so that it raises the prefetch count. This message stays unacknowledged
+    // until its retry, and so uses up part of that count.
     if (staysParked(message)) this.wake()
   }
 
@@ -246,7 +247,10 @@ export class SharedLease extends RabbitLease {
     }
   }
 
-  /** Cancels all consumers of the lease. After the cancellation, the queues have received all earlier acknowledgements. */
+  /**
+   * Cancels all AMQP consumers that this lease has started. After the cancellation, the queues have received all
+   * earlier acknowledgements.
+   */
   async #stopConsuming(): Promise<void> {
     const { options, name } = this.host
     await this.lifetime.settled()

@@ -58,8 +58,8 @@ export class ConfirmWindow {
   #size: number
   #state: 'growing' | 'holding' | 'trying-half' = 'growing'
   /**
-   * The size to which the window of unconfirmed messages falls back, and the rate that was measured at that size, in
-   * confirms per millisecond. The rate is 0 before the first measurement.
+   * The size to which the limit on unconfirmed messages returns if another size proves no better, and the rate that was
+   * measured at that size, in confirms per millisecond. The rate is 0 before the first measurement.
    */
   #baseline: { readonly size: number; readonly rate: number }
   #steadyTrials = 0

@@ -34,7 +34,10 @@ export class DepthLimit {
     this.#groups = groups
   }
 
-  /** Returns how many of the requested messages fit into each partition, and adds those messages to the partition's known depth. */
+  /**
+   * Returns how many of the requested messages fit into each partition, and adds that number to the partition's locally
+   * cached message count.
+   */
   async reserve(requested: ReadonlyMap<number, number>, messagesMax: number): Promise<Map<number, number>> {
     const now = performance.now()
     const urgent = new Set<number>()

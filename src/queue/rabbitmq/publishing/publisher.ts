@@ -307,8 +307,8 @@ export class Publisher {
   }
 
   /**
-   * Returns true if any message is waiting to be published. First drops the leading messages whose calls have already
-   * ended, so that they use no capacity and cause no reconnection.
+   * Returns true if any message is waiting to be published. First drops the messages at the head of the waiting list
+   * whose publish calls have already ended, so that they use no capacity and cause no reconnection.
    */
   #hasWork(): boolean {
     for (let head = this.#waiting.peek(); head?.call.isDone === true; head = this.#waiting.peek()) this.#waiting.shift()

@@ -31,8 +31,9 @@ interface Purge {
 }
 
 /**
- * The kind of change to a tracked message that a note in the status stream records. 'moved' is like 'queued', but does
- * not make this job (one publication of a message id) the newest job of that id.
+ * The kind of change to a message, as recorded by an entry in the stream of message statuses. 'moved' means that the
+ * message was rescheduled. If the same message id was published several times, 'queued' makes this publication the
+ * newest one, and 'moved' does not.
  */
 export type Change = 'queued' | 'moved' | 'cancelled'
 export type Note = { readonly change: Change; readonly messages: readonly NoteEntry[] } | Purge
@@ -100,15 +101,16 @@ export class StatusIndex {
     const status = report?.text ?? null
     const { state, death } = parseStatus(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
-    // Consumers of version 0.2.0 do not record in `death` which publication or redrive of the message ended as a dead letter.
+    // A message can be published or redriven several times. The status field `death` says which of those times ended as a dead
+    // letter, but consumers of version 0.2.0 do not write that field.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
     if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }
     const purge = this.#purges.get(group)
     if (purge === undefined || purge.order < newest.order || newest.dueAt > purge.purgedAt)
       return { status, queued: { job, stay: stay?.text ?? '' } }
-    // Never report a purged message as 'cancelled'. A purge misses the messages that another process holds, that are in the
-    // intake queue, or that are waiting for a retry.
+    // Never report a message as 'cancelled' because its queue was purged: the message may still exist. A purge misses the
+    // messages that another process holds, that are not yet routed to a partition, or that are waiting for a retry.
     const hasWaited = newest === stay && stay.dueAt === 0 && publishedAt <= purge.beganAt
     return { status: null, queued: hasWaited ? 'gone' : 'unseen' }
   }

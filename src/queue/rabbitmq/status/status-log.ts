@@ -35,7 +35,10 @@ const groupHeader = 'headrace:group'
  * cannot collide with a real message id, because ids contain no spaces.
  */
 const noteId = 'a note'
-/** The prefix of the `message_id` of a catch-up mark. A stream reader that receives its mark has read all earlier entries. */
+/**
+ * The prefix of the `message_id` of a sentinel entry that a reader appends to the stream of message statuses. When the
+ * reader receives its own sentinel, it has read all earlier entries.
+ */
 const markPrefix = 'mark '
 /**
  * The maximum number of messages that one note lists. A note is an entry in the stream of message statuses that records
@@ -52,8 +55,9 @@ export class StatusLog {
   readonly #queue: string
   readonly #watchers = new Map<string, Set<() => void>>()
   /**
-   * The declaration of the stream, which all appends share. The broker would confirm a second, concurrent declaration
-   * before the stream exists, and would then close the connection that publishes to the stream.
+   * The pending or finished declaration of the RabbitMQ stream. All appends wait for this one declaration. The broker
+   * would confirm a second, concurrent declaration before the stream exists, and would then close the connection that
+   * publishes to the stream.
    */
   #declared: Promise<void> | null = null
   /**
@@ -111,7 +115,10 @@ export class StatusLog {
     return this.#warnOnFailure(note())
   }
 
-  /** Returns the index of the stream entries that have been read so far. Starts a stream reader if none is running. */
+  /**
+   * Returns the in-memory index of message statuses, built from the status stream entries that have been read so far.
+   * Starts a stream reader if none is running.
+   */
   read(): Promise<StatusIndex> {
     this.#wasUsed = true
     this.#index ??= this.#read()
@@ -137,7 +144,7 @@ export class StatusLog {
 
   async #appendNotes(group: string, notes: readonly Note[]): Promise<void> {
     const appendAll = (): Promise<unknown> => Promise.all(notes.map((note) => this.append(group, noteId, JSON.stringify(note))))
-    // If the stream has been deleted, the second attempt recreates it.
+    // If the RabbitMQ stream that stores the message statuses has been deleted, the second attempt to append recreates it.
     await appendAll().catch((error: unknown) =>
       HeadraceError.is(error) && error.code === 'topic-unknown' ? appendAll() : Promise.reject(error),
     )
@@ -157,8 +164,8 @@ export class StatusLog {
 
   async #catchUp(): Promise<void> {
     const { publisher, options } = this.#host
-    // During a broker alarm, this process cannot append the entry that would show when it has read the whole status stream. No
-    // other entry can be written either, so there is nothing to wait for.
+    // To catch up with the stream of message statuses, this process appends an entry and waits until it reads that entry back. A
+    // RabbitMQ resource alarm blocks that append. But no other entry can be written either, so there is nothing to wait for.
     if (this.#index === null || publisher.isBlocked) return
     const mark = markPrefix + randomUUID()
     const caughtUp = deferred<void>()
@@ -218,8 +225,8 @@ export class StatusLog {
       await this.#consume(channel, reader, (raw) => {
         if (raw.properties.messageId === mark) return caughtUp.resolve(true)
         bytes += String(raw.properties.messageId).length + raw.content.length
-        // More has been read than the stream can hold, so the broker must already have dropped the entry that was appended to
-        // mark the end of the catch-up.
+        // The reader has caught up with the status stream when it reads an end mark that it appended itself. If it has read more
+        // bytes than the stream can hold, the broker must already have dropped that mark, so stop waiting for it.
         if (bytes > 2 * statusLogBytes) caughtUp.resolve(true)
         try {
           this.#applyEntry(index, raw)

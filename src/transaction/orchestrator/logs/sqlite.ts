@@ -103,8 +103,8 @@ class SqliteLog implements SagaLog {
     checkInteger('callsMax', callsMax, 1, 1_000_000)
     this.#path = file
     this.#callsMax = callsMax
-    // The writer is not bound to the log's lifetime, because calls that were already accepted must still be written after close()
-    // is called.
+    // Closing the saga log must not close the SQLite writer immediately, because calls that were already accepted must still be
+    // written after close() is called.
     this.#file = new SqliteWriter('sagas', file, { synchronous: 'full', cacheKiB, setUp: stepsSetUp(sagaTables.sqlite, file) })
     this.#groupCommit = new GroupCommit(this.#file, { groupCallsMax, timeoutMs })
     this.#sql = this.#file.prepare(statements)
