@@ -44,7 +44,7 @@ test('a request whose response cannot be read is sent three times, and the error
   await expect(broken().client.query.a({})).rejects.toMatchObject({ code: 'answer-unreadable' })
 })
 
-test('calls work without crypto, TextDecoder, URL and Headers, and ids differ even if Math.random repeats', async () => {
+test('calls work without crypto, TextDecoder, URL and Headers, and ids differ even if the random numbers repeat', async () => {
   const random = vi.spyOn(Math, 'random').mockReturnValue(0.5)
   afterTest(() => random.mockRestore())
   afterTest(() => vi.unstubAllGlobals())

@@ -45,8 +45,8 @@ export class GuardedStore {
     }
     return new Promise((resolve) => {
       const call: TimedWait = {
-        isDone: false,
-        onTimeout: () => {
+        over: false,
+        late: () => {
           this.#recordFailure(new HeadraceError('cache-unavailable', `${this.driver.name} did not answer within ${this.#timeoutMs} ms.`))
           resolve(null)
         },
@@ -54,14 +54,14 @@ export class GuardedStore {
       this.#core.deadlines.after(this.#timeoutMs, call)
       this.#invoke(run).then(
         (result) => {
-          if (call.isDone) return detach(Promise.resolve(releaseLate?.(result)))
-          call.isDone = true
+          if (call.over) return detach(Promise.resolve(releaseLate?.(result)))
+          call.over = true
           this.#recordSuccess()
           resolve(result)
         },
         (error: unknown) => {
-          if (call.isDone) return
-          call.isDone = true
+          if (call.over) return
+          call.over = true
           this.#recordFailure(error)
           resolve(null)
         },

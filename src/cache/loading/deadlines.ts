@@ -7,18 +7,18 @@ import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { Deque } from '../../std/collections/deque.ts'
 
 /**
- * A wait with a timeout. The code that finishes the wait sets `isDone`. On timeout, `onTimeout` is called at most once, and
+ * A wait with a timeout. The code that finishes the wait sets `over`. On timeout, `late` is called at most once, and
  * never if the wait has already finished.
  */
 export interface TimedWait {
-  isDone: boolean
-  onTimeout(): void
+  over: boolean
+  late(): void
 }
 
 function expireWait(wait: TimedWait): void {
-  if (wait.isDone) return
-  wait.isDone = true
-  wait.onTimeout()
+  if (wait.over) return
+  wait.over = true
+  wait.late()
 }
 
 class DeadlineQueue {
@@ -32,7 +32,7 @@ class DeadlineQueue {
 
   push(wait: TimedWait): void {
     // Remove finished waits from the front now, so that the queue's length stays close to the number of pending waits.
-    while (this.#waits.peek()?.wait.isDone === true) this.#waits.shift()
+    while (this.#waits.peek()?.wait.over === true) this.#waits.shift()
     this.#waits.push({ deadline: performance.now() + this.#ms, wait })
     this.#cancelTimeout ??= ioTimeout(this.#ms, this.#expire)
   }
@@ -46,7 +46,7 @@ class DeadlineQueue {
   readonly #expire = (readUntil: number): void => {
     this.#cancelTimeout = undefined
     for (let first = this.#waits.peek(); first !== undefined; first = this.#waits.peek()) {
-      if (!first.wait.isDone) {
+      if (!first.wait.over) {
         if (first.deadline > readUntil) {
           this.#cancelTimeout = ioTimeout(Math.ceil(first.deadline - performance.now()), this.#expire)
           return

@@ -46,9 +46,9 @@ export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: nu
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
 }
 
-/** A caller that waits for an in-flight load. `onTimeout` is called when its `hardTimeoutMs` expires. */
+/** A caller that waits for an in-flight load. `late` is called when its `hardTimeoutMs` expires. */
 class Waiter implements TimedWait {
-  isDone = false
+  over = false
   /** The number of attempts to load the key that had already started when this caller began to wait for the load. */
   joinedAfter = 0
   readonly settings: Settings
@@ -68,7 +68,7 @@ class Waiter implements TimedWait {
     this.flight = flight
   }
 
-  onTimeout(): void {
+  late(): void {
     this.flight.late(this)
   }
 }
@@ -266,7 +266,7 @@ export class Flight {
   #removeWaiter(waiter: Waiter): void {
     if (!this.#waiters.delete(waiter)) return
     this.#core.stats.waiting--
-    waiter.isDone = true
+    waiter.over = true
     if (waiter.softTimer !== undefined) clearTimeout(waiter.softTimer)
     if (waiter.onAbort !== undefined) waiter.settings.signal?.removeEventListener('abort', waiter.onAbort)
   }
