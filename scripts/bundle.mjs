@@ -11,7 +11,7 @@ import { build } from 'rolldown'
 process.chdir(process.argv[2] ?? '.')
 await bundleOwnerAndReader()
 await bundleEdge()
-// `here.cjs` exports its own location, which `process/package.ts` uses to find the entry points.
+// `here.cjs` exports its own location, which `process/package-info.ts` uses to find the entry points.
 fs.copyFileSync('dist/process/here.cjs', 'dist/bundle/process/here.cjs')
 
 /**

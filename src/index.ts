@@ -29,7 +29,7 @@ export type {
 } from './app/command.ts'
 export { accept, command, reject } from './app/command.ts'
 export type { AppDefinition, EventOptions, EventTopic, LogEventOptions } from './app/definition.ts'
-export type { CallerRequest, IdentifyOptions } from './app/identify.ts'
+export type { CallerRequest, IdentifyOptions } from './app/identify-caller.ts'
 export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'
 export type { AnyQuery, Query, QueryDefinition, TableQueryDefinition } from './app/query.ts'
 export { query } from './app/query.ts'

@@ -8,7 +8,7 @@ import { fastify as createFastify } from 'fastify'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'
 import { captureWarnings } from '../../test/support/warnings.ts'
-import { fetchAdmin } from './request.ts'
+import { fetchAdmin } from './fetch-admin.ts'
 import { type GuardOptions, guardAdminRoutes } from './access-control.ts'
 import { writeAdminKey } from './admin-key.ts'
 

@@ -12,7 +12,7 @@ import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isLoopback } from '../std/net/loopback.ts'
 import { escapeForDisplay } from '../std/text/escape.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import { keyFileDisplayPath, type Listener, loopbacksOf, removeAdminKey, readTrustedAdminKey, writeAdminKey } from './admin-key.ts'
 
 export interface GuardOptions {

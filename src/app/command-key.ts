@@ -1,7 +1,7 @@
 /** Computes and validates the key of a command. Commands with the same key are applied in order. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isStorable } from '../std/text/storable-text.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { AnyCommand, Identity } from './command.ts'
 
 const keyBytesMax = 512

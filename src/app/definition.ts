@@ -5,7 +5,7 @@ import { checkQueueName, checkTopic, type QueueEngine } from '../queue/contract.
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type AnyCommand, checkName } from './command.ts'
-import { checkedIdentify, type IdentifyOptions } from './identify.ts'
+import { checkedIdentify, type IdentifyOptions } from './identify-caller.ts'
 import { type AppOptions, deprecationsOf, type ResolvedOptions, resolveOptions } from './options.ts'
 import type { AnyQuery } from './query.ts'
 import { checkRates, type Rates } from './rate-limits.ts'

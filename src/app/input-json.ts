@@ -1,7 +1,7 @@
 /** Serializes the input of an in-process command or query to the JSON text that an HTTP client would send as the body. */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { jsonDepth } from '../std/json/json-checks.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { Limits } from './options.ts'
 
 /** Returns the input as JSON text. Throws 'body-too-deep', 'body-missing' or 'input-invalid'. */

@@ -2,8 +2,8 @@
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isThenable } from '../std/async/thenable.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
-import { runSchema } from './run-schema.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
+import { runSchema } from './schema-validation.ts'
 import type { AnyCommand } from './command.ts'
 import { withUserCodeTimeout } from './user-code-timeout.ts'
 

@@ -9,7 +9,7 @@ import { delimiter, join } from 'node:path'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
 
 /** The timeout for a configuration check, in milliseconds. */

@@ -11,13 +11,13 @@
  */
 import { lookup } from 'node:dns/promises'
 import { networkInterfaces } from 'node:os'
-import { fetchAdmin } from '../admin/request.ts'
+import { fetchAdmin } from '../admin/fetch-admin.ts'
 import type { NodeStatus } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isLoopback } from '../std/net/loopback.ts'
 import { formatAddress } from '../std/net/address.ts'
 import type { Endpoint } from './contract.ts'
-import { errorMessage, fieldOf } from '../std/errors/thrown.ts'
+import { errorMessage, fieldOf } from '../std/errors/thrown-values.ts'
 
 /** The timeout of a request for the node list, in milliseconds. */
 const responseTimeoutMs = 1_000

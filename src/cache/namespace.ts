@@ -1,7 +1,7 @@
 /**
  * A namespace of a cache: a group of keys with the same default options and the same serializer.
  *
- * A hit in the in-process tier (L1) takes a short, synchronous path. `loading/fill.ts` handles all other gets.
+ * A hit in the in-process tier (L1) takes a short, synchronous path. `loading/miss-handler.ts` handles all other gets.
  */
 import type { Change } from './contract.ts'
 import { getNames } from './options.ts'
@@ -10,7 +10,7 @@ import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { BatchLoader, type Load, type LoadResult, type Loader, type LoadMany } from './loading/load-context.ts'
 import { valueForReader } from './defensive-copies.ts'
-import type { CacheCore } from './core.ts'
+import type { CacheCore } from './cache-wide-state.ts'
 import { type EntryContent, type Entry, shouldRefreshEarly } from './l1/entry.ts'
 import { Flight, acceptsStale } from './loading/single-flight.ts'
 import { sampleEvery } from './hot-keys.ts'
@@ -26,9 +26,9 @@ import {
   type Settings,
   ttlOf,
 } from './options.ts'
-import { LocalState } from './local-state.ts'
-import { WildcardWarnings } from './wildcard-warning.ts'
-import { Filler } from './loading/fill.ts'
+import { LocalState } from './local-namespace-state.ts'
+import { WildcardWarnings } from './wildcard-key-warning.ts'
+import { Filler } from './loading/miss-handler.ts'
 import { frequencyMax } from './l1/s3-fifo.ts'
 import type { SharedNamespace } from './l2/shared-namespace.ts'
 import { allKeysTag, areTagsValid } from './invalidation/tags.ts'

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { redisCache } from './redis/store.ts'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { CircuitBreaker } from './l2/guarded-store.ts'
+import { CircuitBreaker } from './l2/circuit-breaker-store.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
 import { RendezvousHash } from './l2/rendezvous-hash.ts'
 

@@ -1,9 +1,9 @@
 /** The command line. Each subcommand has its own folder, in which `command.ts` defines its flags. */
 import { Command, CommanderError } from 'commander'
-import { flushAndExit, reportError } from './shell/action.ts'
+import { flushAndExit, reportError } from './shell/action-wrapper.ts'
 import { CliError, exitCodes, exitCodesHelp } from './shell/exit-codes.ts'
 import { withProgramArguments } from './run/program-arguments.ts'
-import { version } from '../process/package.ts'
+import { version } from '../process/package-info.ts'
 import { createTerminal, ignoreBrokenPipes, withTimes } from './shell/terminal.ts'
 
 const help = `

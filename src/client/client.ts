@@ -1,8 +1,8 @@
 /** Defines `createClient`, which returns an object whose methods send an app's commands and queries to its nodes over HTTP. */
 import type { App } from '../app/contract.ts'
 import { findUnknownName, unknownNameMessage } from '../std/options/option-names.ts'
-import { fieldOf } from '../std/errors/thrown.ts'
-import { type Call, sendCommand, sendQuery, waitAbortedError } from './call.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
+import { type Call, sendCommand, sendQuery, waitAbortedError } from './send-and-wait.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './single-request.ts'
 import { normalizeHeaders, mergeHeaders } from './header-fields.ts'

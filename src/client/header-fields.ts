@@ -2,7 +2,7 @@
  * Helper functions for HTTP headers. They compare header names case-insensitively, because `fetch` would join two
  * spellings of the same name into one header with both values.
  */
-import { fieldOf } from '../std/errors/thrown.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
 import { ClientError } from './error.ts'
 import type { GivenHeaders, HeaderFields } from './types.ts'
 

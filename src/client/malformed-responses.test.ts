@@ -16,7 +16,7 @@ import { afterTest } from '../../test/support/apps.ts'
 import { refusingAddress } from '../../test/support/refusing-address.ts'
 import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { deferred } from '../std/async/deferred.ts'
-import { sendCommand, sendQuery } from './call.ts'
+import { sendCommand, sendQuery } from './send-and-wait.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 import { RetryLoop } from './retry-loop.ts'
 

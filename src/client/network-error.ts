@@ -2,7 +2,7 @@
  * Classifies the errors that `fetch` throws. Browsers report only that the request failed, while Node.js, Bun and Deno
  * also report the reason.
  */
-import { errorMessage, fieldOf, textFieldOf } from '../std/errors/thrown.ts'
+import { errorMessage, fieldOf, textFieldOf } from '../std/errors/thrown-values.ts'
 
 /** The maximum number of `cause` links to follow. A user's `fetch` may throw an error whose causes form a cycle. */
 const causesMax = 8

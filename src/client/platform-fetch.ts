@@ -11,7 +11,7 @@
  *
  * `npm run bench -- balance` compares the fast path with `fetch`. Remove the fast path if it stops being faster.
  */
-import { fieldOf, textFieldOf } from '../std/errors/thrown.ts'
+import { fieldOf, textFieldOf } from '../std/errors/thrown-values.ts'
 import { type Dispatcher, dispatch } from './undici-dispatch.ts'
 import type { Fetch, FetchInit } from './single-request.ts'
 import { replyBytesMax } from './response-body.ts'

@@ -9,7 +9,7 @@
  * an object, and to fields with unusual names.
  */
 import { isBareText, isValidParameterName, isWellFormedText } from '../std/net/query-parameter-text.ts'
-import { errorMessage, isInstance } from '../std/errors/thrown.ts'
+import { errorMessage, isInstance } from '../std/errors/thrown-values.ts'
 import { ClientError } from './error.ts'
 
 export interface QueryParameters {

@@ -2,7 +2,7 @@
  * Reads the body of a response as text, up to a size limit. Depending on the `fetch` implementation, the body is a web
  * stream, a Node.js stream, or available only through `text()`.
  */
-import { fieldOf } from '../std/errors/thrown.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
 
 export interface ReplyBody {
   readonly headers: { get(name: string): string | null }

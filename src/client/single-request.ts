@@ -2,7 +2,7 @@
  * Sends one HTTP request and reads the complete reply, within a timeout and a size limit. `sendRequest` never rejects.
  * It reports failures in the returned `Reply`.
  */
-import { fieldOf } from '../std/errors/thrown.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
 import type { Deadline } from './deadline.ts'
 import { responseHeadIn } from './network-error.ts'
 import { type Redirect, type Redirectable, redirectOf } from './redirect.ts'

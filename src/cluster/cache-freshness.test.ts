@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import type { Queries } from '../owner/queries/queries.ts'
+import type { Queries } from '../owner/queries/query-service.ts'
 import { CacheFreshness } from './cache-freshness.ts'
 
 /** Returns a time one minute in the future, so that an ownership confirmation does not expire even on a slow machine. */

@@ -13,8 +13,8 @@
  * may match neither the old server nor the new one.
  */
 import type { ObservedBatch, SharedHome } from '../home/cluster-contract.ts'
-import type { Queries } from '../owner/queries/queries.ts'
-import { type Moment, msSince } from './response-age.ts'
+import type { Queries } from '../owner/queries/query-service.ts'
+import { type Moment, msSince } from './home-response-age.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
 
 /**

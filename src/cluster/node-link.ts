@@ -6,9 +6,9 @@
  * only wait a little longer. An id is applied only once, so resending causes no duplicates.
  */
 import { isIPv6 } from 'node:net'
-import { identityRule } from '../app/identify.ts'
+import { identityRule } from '../app/identify-caller.ts'
 import { noCounts } from '../home/contract.ts'
-import { trackValidation } from '../link/validation-tracker.ts'
+import { trackValidation } from '../link/input-validation-tracker.ts'
 import {
   type AppDescription,
   type Caller,
@@ -28,23 +28,23 @@ import {
   type Settled,
   type Taken,
 } from '../link/contract.ts'
-import { finding, quotedCharactersMax, asSentence } from '../link/finding-contract.ts'
-import { nodeFindings } from '../link/node-findings.ts'
+import { finding, quotedCharactersMax, asSentence } from '../link/doctor-report-contract.ts'
+import { nodeFindings } from '../link/cluster-diagnostics.ts'
 import { callOperation, createOperations } from '../link/forward.ts'
 import { ownerExitedError } from '../link/outbound-calls.ts'
 import { validateCommand } from '../owner/admission/validate.ts'
-import { noServices } from '../owner/operations.ts'
+import { noServices } from '../owner/operator-requests.ts'
 import { describeOwnedApp } from '../owner/owner.ts'
 import { type DetectedProblem, ProblemLog } from '../owner/health/problem-log.ts'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
 import { withAbort, withTimeout } from '../std/async/timeout.ts'
 import type { HeartbeatLoop } from './heartbeat-loop.ts'
 import { PendingCommand, PendingCommands, type CommandHolder, waitingMax } from './pending-command.ts'
-import { RemoteNames } from './remote-names.ts'
+import { RemoteNames } from './unknown-command-lookup.ts'
 import { proofMsMax } from './peer-challenge.ts'
 import { hasNewerCommands, successorOf } from './election.ts'
 import { OwnershipController, type OwnershipDependencies } from './ownership.ts'

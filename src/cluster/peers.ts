@@ -7,7 +7,7 @@ import { connect, createServer } from 'node:tls'
 import type { Link } from '../link/contract.ts'
 import { LinkServer, type LinkServerOptions } from '../link/server.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /** Both ends authenticate with the pre-shared key. No certificates are used. */
 const ciphers = 'TLS_AES_128_GCM_SHA256:PSK'

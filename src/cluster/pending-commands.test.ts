@@ -11,7 +11,7 @@ import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import { newNodeIdentity } from './node-identity.ts'
 import { createDatabase, startApp } from './test-support/harness.ts'
-import { openApp, type RunningApp } from './open.ts'
+import { openApp, type RunningApp } from './open-app.ts'
 
 const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`a node that holds back commands${skipSuffix(missing)}`, () => {

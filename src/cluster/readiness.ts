@@ -13,7 +13,7 @@ import type { ClusterState } from '../home/cluster-contract.ts'
 import { pollMs, SustainedFailure } from '../std/async/health-probe.ts'
 import { detach } from '../std/async/detach.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /**
  * After an owner has failed, the failure stays recorded for at least this long, to see whether the next owner also

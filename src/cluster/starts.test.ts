@@ -8,7 +8,7 @@ import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { newNodeIdentity } from './node-identity.ts'
 import { connectClient, countingApp, createDatabase, nodes, startApp } from './test-support/harness.ts'
-import { openApp } from './open.ts'
+import { openApp } from './open-app.ts'
 
 const missing = serverMissing('postgres')
 

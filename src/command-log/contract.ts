@@ -15,7 +15,7 @@
  * - No error contains a password.
  */
 import type { HeadraceError } from '../std/errors/errors.ts'
-import { fieldOf } from '../std/errors/thrown.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
 
 export interface LogCapabilities {
   /** True if a reader resumes from positions that are stored in home. If false, messages are redelivered until they are acknowledged. */

@@ -3,7 +3,7 @@ import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { type ConnectionOptions, createSecureContext } from 'node:tls'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /** How the server's certificate is verified: not at all ('none'), by its CA only ('authority'), or by its CA and its host name ('name'). */
 export type TlsCheck = 'none' | 'authority' | 'name'

@@ -3,7 +3,7 @@
  * command is at fault, or the data of a statement.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
-import { textFieldOf } from '../std/errors/thrown.ts'
+import { textFieldOf } from '../std/errors/thrown-values.ts'
 import type { Database } from './contract.ts'
 
 /**

@@ -26,7 +26,7 @@ import type { App } from '../app/contract.ts'
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { logThrown } from '../std/errors/thrown.ts'
+import { logThrown } from '../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { escapeForDisplay } from '../std/text/escape.ts'
 import { onListening } from './server/address.ts'
@@ -36,7 +36,7 @@ import type { Edge } from './edge.ts'
 import { checkOperationsOptions, openOperatorPort, type OperationsOptions } from './server/operator-port.ts'
 import { type EdgeLimits, type EdgeOptions, resolveEdgeOptions } from './options.ts'
 import { registerRoutes } from './routes/routes.ts'
-import { toServedApp } from './server/served-app.ts'
+import { toServedApp } from './server/app-adapter.ts'
 
 export interface HeadraceOptions extends EdgeOptions {
   /** The app object, or the path of the file that exports the app. */

@@ -1,6 +1,6 @@
 /** Parses the `--url` flag of the command line, which specifies where locks, queues or sagas are stored. */
 import { fileURLToPath } from 'node:url'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 const schemes = {
   redis: 'redis',

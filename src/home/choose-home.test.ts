@@ -11,7 +11,7 @@ import { sqlite } from '../databases/sqlite/database.ts'
 import { accept, command, defineApp } from '../index.ts'
 import { serverMissing } from '../dev-servers/binaries.ts'
 import { newFolder } from './sqlite/test-support/homes.ts'
-import { homesIn } from './sqlite/inspect.ts'
+import { homesIn } from './sqlite/read-only-home.ts'
 
 const schema = 'create table if not exists item (position bigint primary key not null)'
 

@@ -8,13 +8,13 @@
  */
 import { existsSync } from 'node:fs'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { serversBelongTo } from './servers/claims.ts'
+import { serversBelongTo } from './servers/database-ownership.ts'
 import type { HomeOptions } from './contract.ts'
 import { filesOf, homeFileOf, homeServerOf } from './file-locations.ts'
 import { checkIntegrity } from './sqlite/integrity-check.ts'
-import { type HomeSummary, readHomeSummary } from './sqlite/inspect.ts'
+import { type HomeSummary, readHomeSummary } from './sqlite/read-only-home.ts'
 import { isBeingReplaced } from './sqlite/backup/atomic-replace.ts'
-import { claimGidOf } from '../databases/sql/database-claim.ts'
+import { claimGidOf } from '../databases/sql/ownership-claim-key.ts'
 
 /**
  * Returns the name of the home database, or null if home is a separate file (see `HomeOptions.home`). Changes no data.

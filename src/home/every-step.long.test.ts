@@ -18,7 +18,7 @@ import { homeClosedError } from './batch-failures.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from './test-support/harness.ts'
 import type { NodeInfo, SharedHome } from './cluster-contract.ts'
 import { openHome, shareHome } from './open.ts'
-import { openReaders } from './readers.ts'
+import { openReaders } from './open-query-readers.ts'
 import { store } from './postgres/test-support/homes.ts'
 import { newFolder } from './sqlite/test-support/homes.ts'
 

@@ -6,7 +6,7 @@ import { chooseHome } from './choose-home.ts'
 import type { DecidingHome, Home, HomeOptions, OpenHome } from './contract.ts'
 import { appFilesOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './file-locations.ts'
 import type { LastBatchStore, NodeIdentity, SharedHome } from './cluster-contract.ts'
-import { readHomeSummary } from './sqlite/inspect.ts'
+import { readHomeSummary } from './sqlite/read-only-home.ts'
 import { openSqliteHome } from './sqlite/start.ts'
 import { withServers } from './servers/two-phase-batch.ts'
 

@@ -17,7 +17,7 @@ import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'
 import type { DeadItem } from '../queue/outbox/feed-contract.ts'
-import type { Finding } from './finding-contract.ts'
+import type { Finding } from './doctor-report-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */

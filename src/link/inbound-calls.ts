@@ -1,6 +1,6 @@
 /** The calls that the owner has received from an edge and has not yet replied to. `outbound-calls.ts` is the edge's counterpart. */
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage, isInstance } from '../std/errors/thrown.ts'
+import { errorMessage, isInstance } from '../std/errors/thrown-values.ts'
 import { type Caller, type CommandMessage, routingRules, isRequest, type Link, type Settled, type Taken } from './contract.ts'
 import { protocolError, fitsFrame, type Frame, textBytesMax } from './frames.ts'
 import { commandFlags, serializeError, toEdge } from './protocol.ts'

@@ -4,7 +4,7 @@
  */
 import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /**
  * The protocol version, which must change whenever a message format changes. An edge and an owner with different

@@ -1,6 +1,6 @@
 /** The errors that a caller receives when a lock cannot be acquired. */
 import { HeadraceError } from '../std/errors/errors.ts'
-import { fieldOf } from '../std/errors/thrown.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
 import type { LockAnswer, LockRequest } from './contract.ts'
 
 export function refusalError(request: LockRequest, result: Exclude<LockAnswer, { state: 'granted' | 'queued' }>): HeadraceError {

@@ -19,7 +19,7 @@
  * - No call waits indefinitely, and no error contains a password.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /** The number of permits of a read-write lock. An exclusive holder takes all permits, and a shared holder takes one. */
 export const readWriteLimit = 1_048_576

@@ -7,7 +7,7 @@
  * A lock alone is never safe: a holder that is paused beyond its lease continues to write when it resumes. Pass `lease`
  * to the fence of each database that you write to.
  */
-import { Totals } from '../std/collections/totals.ts'
+import { Totals } from '../std/collections/named-sums.ts'
 import { detach } from '../std/async/detach.ts'
 import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'

@@ -4,7 +4,7 @@
  */
 import { Gauge, type Registry } from 'prom-client'
 import { listen } from '../std/diagnostics.ts'
-import { Counters, Histograms } from './series.ts'
+import { Counters, Histograms } from './counters-and-histograms.ts'
 
 /**
  * The cache statistics that are exported as metrics. The last six fields are gauges, and the other fields are counters

@@ -8,7 +8,7 @@
  * higher levels, this feature costs nothing.
  */
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
-import { logThrown } from '../std/errors/thrown.ts'
+import { logThrown } from '../std/errors/thrown-values.ts'
 import { errorTable } from '../std/errors/error-table.ts'
 import { isSameInput } from '../std/json/json-digest.ts'
 import { shellOperand } from '../std/text/shell-quoting.ts'

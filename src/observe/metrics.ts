@@ -17,7 +17,7 @@ import { type CacheStats, listenToCache } from './cache-metrics.ts'
 import { addProcessMetrics } from './process-metrics.ts'
 import { listenToQueues } from './queue-metrics.ts'
 import { listenToSagas } from './saga-metrics.ts'
-import { Counters, Histograms } from './series.ts'
+import { Counters, Histograms } from './counters-and-histograms.ts'
 import { listenToTransactions } from './transaction-metrics.ts'
 import { createHealthGauges } from './health-metrics.ts'
 

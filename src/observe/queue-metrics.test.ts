@@ -8,7 +8,7 @@ import type { GroupCounts, PartitionCounts } from '../queue/contract.ts'
 import { sqliteQueue } from '../entries/sqlite.ts'
 import { createQueue, type Queue, Unprocessable } from '../queue/index.ts'
 import { listenToQueues } from './queue-metrics.ts'
-import { seriesMax } from './series.ts'
+import { seriesMax } from './counters-and-histograms.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-queue-metrics-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))

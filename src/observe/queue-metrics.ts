@@ -9,7 +9,7 @@ import { Gauge, type Registry } from 'prom-client'
 import { listen, publish } from '../std/diagnostics.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { type GroupCounts, type PartitionCounts, partitionName } from '../queue/contract.ts'
-import { Counters, Histograms, seriesMax } from './series.ts'
+import { Counters, Histograms, seriesMax } from './counters-and-histograms.ts'
 
 /**
  * The maximum time that a scrape waits for an engine's queue depths, in milliseconds. This is half of the time that an

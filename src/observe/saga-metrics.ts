@@ -7,7 +7,7 @@
  */
 import { Gauge, type Registry } from 'prom-client'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
-import { Counters, Histograms } from './series.ts'
+import { Counters, Histograms } from './counters-and-histograms.ts'
 
 /** The histogram buckets for the duration of a run, in seconds. A run can take from milliseconds to several hours. */
 const runDurations = [0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 900, 3_600, 14_400]

@@ -4,7 +4,7 @@
  */
 import { Gauge, type Registry } from 'prom-client'
 import { listen } from '../std/diagnostics.ts'
-import { Counters, Histograms } from './series.ts'
+import { Counters, Histograms } from './counters-and-histograms.ts'
 
 export function listenToTransactions(registry: Registry, durations: readonly number[]): (() => void)[] {
   const attempts = new Counters(

@@ -8,7 +8,7 @@ import { sqlite } from '../entries/sqlite.ts'
 import { type AnyCommand, type App, accept, command, defineApp } from '../index.ts'
 import type { QueryLoader } from '../link/contract.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
-import { openApp } from '../cluster/open.ts'
+import { openApp } from '../cluster/open-app.ts'
 
 const limits = { handlerTimeoutMs: 400, retryBaseMs: 1, retryMaxMs: 1 }
 const main = sqlite('main', { schema: 'create table if not exists t (id text primary key not null)' })

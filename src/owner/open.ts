@@ -5,7 +5,7 @@ import type { Home, HomeOptions, OpenHome } from '../home/contract.ts'
 import { unavailableMsMax, type PreviousOwner } from '../link/contract.ts'
 import { commandTopic } from '../command-log/contract.ts'
 import { Owner, type OwnerDependencies } from './owner.ts'
-import type { Queries } from './queries/queries.ts'
+import type { Queries } from './queries/query-service.ts'
 import { openQueues } from './command-queue/open.ts'
 import { Backlog } from './backlog/backlog.ts'
 
@@ -106,7 +106,7 @@ export async function openOwner({
 /**
  * Marks as suspects the commands that the previous owner was applying when it died, so that each of them runs alone. If
  * the whole node died, those commands are unknown. They are among the first commands that wait in home, so the first
- * commands are marked. If a parked command caused the crash, it is identified only at the next crash (see `loop.ts`).
+ * commands are marked. If a parked command caused the crash, it is identified only at the next crash (see `batch-loop.ts`).
  */
 async function markSuspects(home: Home, previousOwner: PreviousOwner | null, commandsMax: number, bytesMax: number): Promise<void> {
   if (home.lastAttempted !== null && previousOwner?.killed === true) await home.recordKill(home.lastAttempted.position)

@@ -3,7 +3,7 @@ import type { Decision } from '../app/command.ts'
 import type { Entry, OutcomeStatus, StoredOutcome } from '../home/contract.ts'
 import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /**
  * Returns the scoped id of a command, which is unique within home. The format is unambiguous because command names and

@@ -3,13 +3,13 @@
  * (see `link/contract.ts`), so an edge in the same process calls it directly.
  *
  *   take    admission/validate.ts validates the message, and backlog/backlog.ts queues the command
- *   loop    loop.ts applies the waiting commands, and sends the outcomes to the callers
+ *   loop    batch-loop.ts applies the waiting commands, and sends the outcomes to the callers
  *
  *   ready ──> stopping ──> stopped
  *     └─────> failed        (the storage failed, or another owner took over)
  */
 import type { Definition } from '../app/definition.ts'
-import { identityRule } from '../app/identify.ts'
+import { identityRule } from '../app/identify-caller.ts'
 import { type Home, type HomeCounts, noCounts } from '../home/contract.ts'
 import type {
   AppDescription,
@@ -35,20 +35,20 @@ import { publish } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { validateCommand, type ValidatedCommand } from './admission/validate.ts'
 import { ValidationQueue } from './admission/validation-queue.ts'
 import { expireOutcomes } from './outcome-expiry.ts'
-import { CostHistory } from './costs/history.ts'
+import { CostHistory } from './costs/recent-command-costs.ts'
 import { ExhaustedLimits } from './health/exhausted-limits.ts'
 import { isFatal, isOutage } from './failures/retry-policy.ts'
 import type { Authenticator } from './authenticator.ts'
 import { WriteHealth } from './health/write-health.ts'
 import { IdStatus } from './backlog/id-status.ts'
-import { Loop } from './loop.ts'
-import { noServices, ownerOperations, type Services } from './operations.ts'
-import type { Queries } from './queries/queries.ts'
+import { Loop } from './batch-loop.ts'
+import { noServices, ownerOperations, type Services } from './operator-requests.ts'
+import type { Queries } from './queries/query-service.ts'
 import { BulkPublishQueue } from './command-queue/bulk-publish-queue.ts'
 import type { Queues } from './command-queue/open.ts'
 import type { QueueWatch } from './command-queue/poison-messages.ts'
@@ -56,7 +56,7 @@ import { RateLimiter } from './admission/rate-limiter.ts'
 import { checkStandbyRate } from './capacity/sustainable-rate.ts'
 import { CapacityMonitor } from './capacity/monitor.ts'
 import { Stalls } from './health/stall-tracker.ts'
-import { TenantCounts } from './admission/tenant-counts.ts'
+import { TenantCounts } from './admission/tenant-command-counts.ts'
 import { Redrives } from './backlog/redrives.ts'
 import { reportRefusal } from './diagnostics.ts'
 import { ProblemLog } from './health/problem-log.ts'

@@ -5,10 +5,10 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import type { JitiOptions } from 'jiti'
 import type { App } from '../app/contract.ts'
-import { entryFiles } from './package.ts'
+import { entryFiles } from './package-info.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { claimFolder } from '../std/os/private-files.ts'
-import { errorMessage, isError, textFieldOf } from '../std/errors/thrown.ts'
+import { errorMessage, isError, textFieldOf } from '../std/errors/thrown-values.ts'
 
 /** Returns the absolute path of a file. Throws 'file-missing' if the file does not exist. */
 export function resolveExistingFile(file: string): string {

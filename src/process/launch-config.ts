@@ -6,7 +6,7 @@ import type { LogEngine } from '../command-log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { makeFolder } from '../std/os/private-files.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import { loadApp } from './app-file.ts'
 
 export interface LaunchConfig {

@@ -8,7 +8,7 @@ import { LinkClient } from '../link/client.ts'
 import { ioTimeout } from '../std/async/io-timeout.ts'
 import type { ErrorCode } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 
 /**

@@ -2,13 +2,13 @@
  * Serves the owner's requests. In the reader process, it runs queries on read-only connections. In the authenticator
  * process, it runs the app's `identify` check.
  */
-import { identifyCaller, type IdentifyOptions, identityRule } from '../app/identify.ts'
+import { identifyCaller, type IdentifyOptions, identityRule } from '../app/identify-caller.ts'
 import type { Definition } from '../app/definition.ts'
 import type { Readers } from '../home/contract.ts'
-import { openReaders } from '../home/readers.ts'
+import { openReaders } from '../home/open-query-readers.ts'
 import type { Link } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
-import { createQueryLoader } from '../owner/queries/loader.ts'
+import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { phases, type HeartbeatWriter } from './heartbeat-file.ts'
 

@@ -4,7 +4,7 @@
  */
 import { inspect } from 'node:util'
 import { escapeLines } from '../std/text/escape.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /**
  * Installs a handler that prints an uncaught error with its stack and exits with code 1, as Node.js does. The handler

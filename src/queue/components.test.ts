@@ -4,7 +4,7 @@ import { bufferedResponse, blockEventLoop } from '../../test/support/process-pau
 import type { QueueMessage } from './contract.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { HandlerCall } from './consumer/handler-call.ts'
-import { type LaneItem, itemsOf, KeyLanes, type LaneBatch } from './consumer/key-lanes.ts'
+import { type LaneItem, itemsOf, KeyLanes, type LaneBatch } from './consumer/per-key-queues.ts'
 import { partitionOf } from './partition.ts'
 import { PartitionAssignment } from './consumer/partition-assignment.ts'
 import { PrefetchTuner } from './consumer/prefetch-tuner.ts'

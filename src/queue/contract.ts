@@ -144,7 +144,7 @@ export interface TopicOptions {
    */
   readonly messagesMax: number
   /**
-   * True if each published message is a separate job, so that its id can be reused (`job-identity.ts`). If omitted, an
+   * True if each published message is a separate job, so that its id can be reused (`reused-message-ids.ts`). If omitted, an
    * existing topic keeps its stored setting, and a new topic gets false.
    */
   readonly reusesIds?: boolean | undefined
@@ -266,7 +266,7 @@ export interface Standing {
   readonly queued: Queued | 'gone' | 'unseen'
 }
 
-/** Distinguishes a queued message from other messages with the same id (see `job-identity.ts`). */
+/** Distinguishes a queued message from other messages with the same id (see `reused-message-ids.ts`). */
 export interface Queued {
   readonly job: string
   readonly stay: string

@@ -21,7 +21,7 @@ export type { Schedule } from './schedules/schedules.ts'
 export type { MessageStatus } from './status/status-contract.ts'
 export type { StatusOptions } from './status/status.ts'
 export { Unprocessable } from './consumer/handler-failure.ts'
-export type { OnFull } from './producer/append-lane.ts'
+export type { OnFull } from './producer/publish-batcher.ts'
 export type { Published } from './producer/producer.ts'
 export {
   type Consumer,
@@ -34,5 +34,5 @@ export {
 } from './queue.ts'
 export type { TopicAdmin } from './topic-admin.ts'
 
-export { predictQueue, type QueueModelInput, type QueuePrediction } from '../deprecated/queue/model.ts'
+export { predictQueue, type QueueModelInput, type QueuePrediction } from '../deprecated/queue/queue-depth-model.ts'
 export type { LeasedCounts, LeasedGroupCounts, PartitionLocks } from '../deprecated/queue/options.ts'

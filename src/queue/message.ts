@@ -21,8 +21,8 @@ import {
   sharedPartitions,
 } from './contract.ts'
 import { isStorable } from '../std/text/storable-text.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
-import { asJob } from './job-identity.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
+import { asJob } from './reused-message-ids.ts'
 import { type Partitioning, partitionOfMessage, priorityHeader, trackHeader } from './partition.ts'
 
 export interface PublishOptions {

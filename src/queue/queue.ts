@@ -3,7 +3,7 @@
  * (`queue/contract.ts`). This layer adds batched publishing, consumption in key order, retries, delays and dead
  * letters.
  */
-import { Companion } from '../deprecated/queue/companion.ts'
+import { Companion } from '../deprecated/queue/delay-queue-drainer.ts'
 import {
   type LeasedGroupCounts,
   type OldQueueOptions,
@@ -18,9 +18,9 @@ import { isLog } from '../command-log/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import type { Optional } from '../std/options/optional.ts'
+import type { Optional } from '../std/options/optional-type.ts'
 import { withAbort } from '../std/async/timeout.ts'
-import type { OnFull } from './producer/append-lane.ts'
+import type { OnFull } from './producer/publish-batcher.ts'
 import {
   checkQueueName,
   groupUnknown,

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { errorMessage } from '../std/errors/thrown.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /** How long a test waits for an expected event, in milliseconds. This limit only ends a failing test. */
 export const waitMs = 60_000

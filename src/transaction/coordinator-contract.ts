@@ -1,16 +1,16 @@
 /** The public interface of a transaction coordinator: its options, transactions, recovery and in-doubt transactions. */
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import type { BranchEnd, PartitionEpoch } from '../databases/participant-contract.ts'
-import type { OldBeginOptions, Site } from '../deprecated/transaction/site.ts'
-import type { Optional } from '../std/options/optional.ts'
+import type { OldBeginOptions, Site } from '../deprecated/transaction/deployment-aliases.ts'
+import type { Optional } from '../std/options/optional-type.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Doubt, DoubtVerdict } from './coordinator/in-doubt.ts'
-import type { GidParts } from './coordinator/gid.ts'
+import type { GidParts } from './coordinator/global-transaction-id.ts'
 import type { GlobalTransaction } from './global-transaction-contract.ts'
 import type { CoordinatorLimits } from './coordinator/options.ts'
-import type { Plan } from './coordinator/planner.ts'
+import type { Plan } from './coordinator/commit-protocol-planner.ts'
 import type { RecoveryReport } from './coordinator/recovery.ts'
-import type { Deployment, DeploymentOptions } from './coordinator/deployment.ts'
+import type { Deployment, DeploymentOptions } from './coordinator/deployment-databases.ts'
 import type { TransactionStats } from './coordinator/stats.ts'
 
 export interface CoordinatorOptions extends DeploymentOptions, Optional<CoordinatorLimits> {

@@ -8,7 +8,7 @@ import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipSuffi
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { fieldOf } from '../std/errors/thrown.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
 import { injectAtEveryStep, type CallResult, type Scenario } from '../../test/support/every-step.ts'
 import { createCoordinator } from './coordinator/coordinator.ts'
 

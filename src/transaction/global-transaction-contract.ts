@@ -3,7 +3,7 @@
  * callback and no retries.
  */
 import type { Database } from '../databases/contract.ts'
-import type { Plan } from './coordinator/planner.ts'
+import type { Plan } from './coordinator/commit-protocol-planner.ts'
 
 export interface PreparedTransaction {
   readonly gid: string

@@ -4,7 +4,7 @@
 export type { BranchEnd, Decision, DecisionLog } from '../databases/participant-contract.ts'
 export { createCoordinator } from './coordinator/coordinator.ts'
 export type { Coordinator, CoordinatorOptions, Transaction } from './coordinator-contract.ts'
-export type { Deployment } from './coordinator/deployment.ts'
+export type { Deployment } from './coordinator/deployment-databases.ts'
 export type { Doubt, DoubtVerdict } from './coordinator/in-doubt.ts'
 export type { CommitReceipt, GlobalTransaction } from './global-transaction-contract.ts'
 
@@ -26,11 +26,11 @@ export type { RunStatus, SagaLog } from './orchestrator/log-contract.ts'
 export { type EnqueueOptions, enqueueSaga } from './orchestrator/new-run.ts'
 export { createOrchestrator } from './orchestrator/orchestrator.ts'
 export type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun } from './orchestrator/orchestrator-contract.ts'
-export { participantSagaLog, type ParticipantSagaLogOptions } from './orchestrator/participant-log.ts'
+export { participantSagaLog, type ParticipantSagaLogOptions } from './orchestrator/sql-saga-log.ts'
 export { type Decision as RunDecision, StepRefused } from './orchestrator/journal.ts'
 export { mysqlSagaSql, postgresSagaSql } from './orchestrator/tables.ts'
 export type { NumberOption } from '../std/options/bounds.ts'
-export type { Optional } from '../std/options/optional.ts'
+export type { Optional } from '../std/options/optional-type.ts'
 
 // Calling participant services over HTTP, and implementing such a service.
 export { createHttpClient, type HttpClient, type HttpClientOptions } from './http/client.ts'
@@ -47,6 +47,6 @@ export {
   type ReceiveOptions,
   receiveCall,
   sqliteBarrierSql,
-} from './http/barrier.ts'
+} from './http/idempotency-barrier.ts'
 
 export * from '../deprecated/transaction/exports.ts'

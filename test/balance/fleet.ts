@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Agent } from 'undici'
-import { fetchAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'

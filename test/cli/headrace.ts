@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { fetchAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
 
 export const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 export const flashSale = fileURLToPath(new URL('../../examples/flash-sale/app.ts', import.meta.url))

@@ -7,7 +7,7 @@
  */
 import { fileURLToPath } from 'node:url'
 import pg from 'pg'
-import { fetchAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
 import { createRandom } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/seed.ts'

@@ -19,7 +19,7 @@ export const crashFaults = {
   ],
   'a command is acknowledged before home persists it': [
     [
-      'owner/loop.js',
+      'owner/batch-loop.js',
       'const known = await this.#append(chunk);',
       `for (const command of chunk) command.sendReply('kept'); await new Promise((resolve) => setTimeout(resolve, ${earlyMs})); const known = await this.#append(chunk);`,
     ],
@@ -49,7 +49,9 @@ export const crashFaults = {
     ],
   ],
   'the owner lock is ignored': [['connections/sqlite/file-lock.js', "database.exec('begin exclusive');", "database.exec('begin');"]],
-  'the epoch is not checked': [['home/sqlite/file-marker.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0']],
+  'the epoch is not checked': [
+    ['home/sqlite/last-batch-marker.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0'],
+  ],
   'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
   // Bugs for databases on servers, used by test/crash/servers-planted.long.test.ts.

@@ -10,7 +10,7 @@ import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { deploymentOf } from '../../src/home/servers/recovery.ts'
 import { type Server, serverMissing, startMariadb, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
-import { parseGid } from '../../src/transaction/coordinator/gid.ts'
+import { parseGid } from '../../src/transaction/coordinator/global-transaction-id.ts'
 import { type DatabaseName, databaseNames, type Places, world } from './world.ts'
 
 export interface Mark {

@@ -4,7 +4,7 @@
  */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { App } from '../../src/index.ts'
-import { CostAccounting } from '../../src/owner/costs/accounting.ts'
+import { CostAccounting } from '../../src/owner/costs/handler-time-accounting.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { createTestApp } from '../../src/testing/test-app.ts'
 import { temporaryFolder } from '../support/apps.ts'

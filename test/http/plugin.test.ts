@@ -2,7 +2,7 @@
 import { PassThrough } from 'node:stream'
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { describe, expect, test } from 'vitest'
-import { fetchAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
 import type { AnyCommand, App } from '../../src/index.ts'
 import { closeOnSignals, headrace, type HeadraceOptions } from '../../src/edge/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'

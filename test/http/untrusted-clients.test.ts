@@ -5,7 +5,7 @@
 import { fastify as createFastify, type FastifyInstance, type FastifyRequest } from 'fastify'
 import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
-import { fetchAdmin } from '../../src/admin/request.ts'
+import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
 import { headrace, type HeadraceOptions, type ServeOptions } from '../../src/edge/index.ts'
 import type { IdentifyOptions } from '../../src/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'

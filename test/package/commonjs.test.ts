@@ -16,6 +16,6 @@ test('no file that an entry point imports, statically or dynamically, uses impor
   )
   for (const file of loaded)
     for (const [, imported = ''] of read(file).matchAll(relativeImport)) loaded.add(path.posix.join(path.posix.dirname(file), imported))
-  expect([...loaded]).toEqual(expect.arrayContaining(['dist/process/package.js', 'dist/home/postgres/start.js']))
+  expect([...loaded]).toEqual(expect.arrayContaining(['dist/process/package-info.js', 'dist/home/postgres/start.js']))
   expect([...loaded].filter((file) => /(?<!`)\bimport\.meta\b/.test(read(file)))).toEqual([])
 })

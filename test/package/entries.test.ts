@@ -73,7 +73,7 @@ test('headrace/client loads nothing from Node.js, so that it also works in brows
     'std/async/backoff.js',
     'std/async/heartbeat-age.js',
     'std/async/io-timeout.js',
-    'std/errors/thrown.js',
+    'std/errors/thrown-values.js',
     'std/net/query-parameter-text.js',
     'std/options/option-names.js',
     'std/text/nearest-word.js',

@@ -3,7 +3,7 @@
  * process has died. A process whose heartbeat is late is killed.
  */
 import type { BatchObserver } from '../../dist/link/contract.js'
-import type { ValidationTracker } from '../../dist/link/validation-tracker.js'
+import type { ValidationTracker } from '../../dist/link/input-validation-tracker.js'
 import { type MessageRef, type Heartbeat, phases } from '../../dist/process/heartbeat-file.js'
 import type { Process } from './world.ts'
 

@@ -28,7 +28,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a table command keeps its result although an earlier command of the batch has changed a row that the table command read.
-  'all-or-none/validation': [['owner/tables/speculative-run.js', 'this.#cache.peek(lookup) !== found', 'false']],
+  'all-or-none/validation': [['owner/tables/speculative-handler-run.js', 'this.#cache.peek(lookup) !== found', 'false']],
   // Bug: the result that is stored in home differs from the result that the caller receives.
   'same-answer': [
     [
@@ -42,7 +42,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a node assumes for a whole minute that its cached query results are up to date with home.
   'fresh': [['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 60_000;']],
   // Bug: a cache load that started before a write stores its stale value in the cache.
-  'fresh/late-load': [['cache/local-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
+  'fresh/late-load': [['cache/local-namespace-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
   // Bug: only the cache keys derived from a command's input are invalidated. The keys returned with the command's decision are ignored.
   'fresh/decision': [
     ['owner/batch/attempt-state.js', 'if (invalidates !== undefined)\n        recordInvalidated(results, invalidates);', ''],
@@ -86,7 +86,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Bug: a command from a queue is acknowledged when it is received, instead of after it has been applied.
   'taken+queue': [
-    ['owner/command-queue/intake.js', 'this.#backlog.deliver(checked', 'delivery.end();\n        this.#backlog.deliver(checked'],
+    ['owner/command-queue/message-handler.js', 'this.#backlog.deliver(checked', 'delivery.end();\n        this.#backlog.deliver(checked'],
   ],
   // Bug: an event is deleted from home before it has been sent to the queue.
   'told+events': [
@@ -103,7 +103,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a service executes a retried call again instead of detecting the duplicate.
   'barrier+sagas': [
     [
-      'transaction/http/barrier.js',
+      'transaction/http/idempotency-barrier.js',
       'if (!(await insertRow(database, call, operation))) {',
       'if (!(await insertRow(database, call, operation)) && call.attempt < 2) {',
     ],

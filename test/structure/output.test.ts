@@ -19,6 +19,6 @@ describe('untrusted text', () => {
 
   test('is escaped in process warnings', () => {
     // The warning in this file is one of Headrace's own error objects, and contains no untrusted text.
-    expect(filesWith(/\bemitWarning\((?!.*\bescapeForDisplay\()/)).toEqual(['src/connections/scoped-client.ts'])
+    expect(filesWith(/\bemitWarning\((?!.*\bescapeForDisplay\()/)).toEqual(['src/connections/transaction-scoped-client.ts'])
   })
 })

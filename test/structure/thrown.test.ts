@@ -12,7 +12,7 @@ const forbiddenPatterns = [
 ]
 
 describe('a thrown value', () => {
-  test('is converted to a message only by errorMessage in src/std/errors/thrown.ts', () => {
+  test('is converted to a message only by errorMessage in src/std/errors/thrown-values.ts', () => {
     const found = sources()
       .filter(({ name }) => !name.endsWith('conformance.ts'))
       .flatMap(({ name, text }) =>

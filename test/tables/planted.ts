@@ -4,9 +4,9 @@
  */
 import { type MockInstance, vi } from 'vitest'
 import { tableCatalog } from '../../src/databases/sqlite/catalog/declared-tables.ts'
-import { SpeculativeRun } from '../../src/owner/tables/speculative-run.ts'
-import { WriteLog } from '../../src/owner/tables/write-log.ts'
-import type { Write } from '../../src/owner/tables/writes.ts'
+import { SpeculativeRun } from '../../src/owner/tables/speculative-handler-run.ts'
+import { WriteLog } from '../../src/owner/tables/write-buffer.ts'
+import type { Write } from '../../src/owner/tables/row-writes.ts'
 import type { SchemaName } from './schemas.ts'
 
 /** Like `Object.assign`, but type-checked, so that the compiler reports a field that has been renamed. */

@@ -8,10 +8,10 @@
 import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import type { AnyCommand } from '../command.ts'
-import type { IdentifyOptions } from '../identify.ts'
+import type { IdentifyOptions } from '../identify-caller.ts'
 import { queryParameters } from './query-parameters.ts'
 import { type AnyQuery, resultTtlMsDefault } from '../query.ts'
-import { parameters, responseHeaders, responses, schemas } from './static-parts.ts'
+import { parameters, responseHeaders, responses, schemas } from './shared-components.ts'
 
 export type JsonSchema = Record<string, unknown>
 

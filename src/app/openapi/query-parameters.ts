@@ -1,5 +1,5 @@
 /** Describes the URL parameters of a query in OpenAPI. The description must match how `edge/routes/query-input.ts` parses them. */
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 
 const asJson = (schema: unknown) => ({ content: { 'application/json': { schema } } })
 

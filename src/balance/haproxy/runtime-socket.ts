@@ -4,7 +4,7 @@
  */
 import { connect } from 'node:net'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { backupPrefix } from './configuration.ts'
 
 /** The timeout for a response from HAProxy, in milliseconds. */

@@ -11,11 +11,11 @@
 import type { CacheBus, Change } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { allKeysTag } from './tags.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import type { CacheCore } from '../core.ts'
-import type { GuardedStore } from '../l2/guarded-store.ts'
+import type { CacheCore } from '../cache-wide-state.ts'
+import type { GuardedStore } from '../l2/circuit-breaker-store.ts'
 import type { RendezvousHash } from '../l2/rendezvous-hash.ts'
 
 interface PendingChange {

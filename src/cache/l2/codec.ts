@@ -13,7 +13,7 @@
  */
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 
 const format = 1
 const nameOffset = 11

@@ -8,12 +8,12 @@
 import { detach } from '../../std/async/detach.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { CacheCore } from '../core.ts'
-import type { LocalState } from '../local-state.ts'
+import type { CacheCore } from '../cache-wide-state.ts'
+import type { LocalState } from '../local-namespace-state.ts'
 import { allKeysTag } from '../invalidation/tags.ts'
 import type { Serializer } from './codec.ts'
 import { newToken } from './record.ts'
-import type { GuardedStore } from './guarded-store.ts'
+import type { GuardedStore } from './circuit-breaker-store.ts'
 
 /**
  * The era that one shared store last returned for the cache namespace. An era is a random token that changes whenever

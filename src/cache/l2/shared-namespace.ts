@@ -4,10 +4,10 @@
  */
 import type { CacheStore, Change, FillAnswer, FillRequest, LeaseAnswer, StoreRead } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { CacheCore } from '../core.ts'
+import type { CacheCore } from '../cache-wide-state.ts'
 import type { Invalidator } from '../invalidation/invalidator.ts'
 import type { LoadResult } from '../loading/load-context.ts'
-import type { LocalState } from '../local-state.ts'
+import type { LocalState } from '../local-namespace-state.ts'
 import type { Settings } from '../options.ts'
 import type { Flight } from '../loading/single-flight.ts'
 import { type TagSnapshot, areTagsValid } from '../invalidation/tags.ts'
@@ -16,7 +16,7 @@ import type { EntryContent } from '../l1/entry.ts'
 import { LastWriteWins } from './last-write-wins.ts'
 import { newToken } from './record.ts'
 import type { RendezvousHash } from './rendezvous-hash.ts'
-import type { GuardedStore } from './guarded-store.ts'
+import type { GuardedStore } from './circuit-breaker-store.ts'
 import { NamespaceEras } from './namespace-eras.ts'
 
 export interface SharedValue {

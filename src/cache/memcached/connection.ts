@@ -17,7 +17,7 @@ import { parseServerUrl } from '../../connections/url.ts'
 import { type OldMemcachedOptions, withoutServer } from '../../deprecated/cache/memcached.ts'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 
 export interface MemcachedOptions extends OldMemcachedOptions {
   /** The URL of the server. Add `?sslmode=require` for TLS. Default: memcached://127.0.0.1:11211 */

@@ -1,11 +1,11 @@
 /** `headrace demo flash-sale` demonstrates Headrace's guarantees on the local machine. */
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action.ts'
-import type { FlashSaleFlags } from './run.ts'
+import { wrapAction } from '../shell/action-wrapper.ts'
+import type { FlashSaleFlags } from './run-demo.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { integerParser } from '../shell/flags.ts'
-import { packageRoot } from '../../process/package.ts'
+import { packageRoot } from '../../process/package-info.ts'
 
 const help = `
 Each order changes three SQLite databases: it reduces the stock, records the
@@ -71,5 +71,5 @@ export function addDemo(program: Command): void {
     .option('--once', 'exit after the verdict instead of leaving the server running')
     .option('--json', 'print the verdict as one JSON object')
     .addHelpText('after', help)
-    .action(wrapAction<FlashSaleFlags>(async ({ terminal, options }) => (await import('./run.ts')).runDemo(terminal, options)))
+    .action(wrapAction<FlashSaleFlags>(async ({ terminal, options }) => (await import('./run-demo.ts')).runDemo(terminal, options)))
 }

@@ -12,8 +12,8 @@ import { startMariadb } from '../../dev-servers/mariadb.ts'
 import { startPostgres } from '../../dev-servers/postgres.ts'
 import type { Server } from '../../dev-servers/server-process.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { mainFile } from '../../process/package.ts'
-import { type ReadRows, querySqliteFile, queryServer, type SaleDatabase } from './read-databases.ts'
+import { mainFile } from '../../process/package-info.ts'
+import { type ReadRows, querySqliteFile, queryServer, type SaleDatabase } from './read-sale-state.ts'
 import type { Killable } from './node-killer.ts'
 
 export interface DatabaseSetup {

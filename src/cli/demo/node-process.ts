@@ -6,7 +6,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { mainFile } from '../../process/package.ts'
+import { mainFile } from '../../process/package-info.ts'
 
 /** The maximum time for a starting node to report that it is ready, in milliseconds. */
 const startTimeoutMs = 60_000

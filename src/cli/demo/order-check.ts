@@ -2,7 +2,7 @@
  * Checks that the orders of each key were applied in the correct sequence. It uses three sources: the sequence in which
  * the rows were written, the client's timestamps, and the reasons for rejections.
  */
-import type { OrderRow, SaleState } from './read-databases.ts'
+import type { OrderRow, SaleState } from './read-sale-state.ts'
 import { orderId, type SalePlan } from './sale-plan.ts'
 import type { OrderRecords } from './order-records.ts'
 

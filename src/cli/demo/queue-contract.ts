@@ -1,5 +1,5 @@
 /** The interface through which the flash sale demo uses its queue. */
-import type { Sender } from '../load/sender.ts'
+import type { Sender } from '../load/request-senders.ts'
 import type { Transport } from '../load/transport.ts'
 import type { Killable } from './node-killer.ts'
 

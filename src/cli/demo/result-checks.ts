@@ -5,7 +5,7 @@
  * Each check states a property of the whole sale, and counts the violations of that property. This file never queries
  * Headrace, so a bug in Headrace cannot hide itself by returning a matching response.
  */
-import type { OrderRow, SaleState } from './read-databases.ts'
+import type { OrderRow, SaleState } from './read-sale-state.ts'
 import { findOrderViolations, findWrongRejections } from './order-check.ts'
 import { orderId, orderIndex, orderInput, type SalePlan } from './sale-plan.ts'
 import type { OrderRecords } from './order-records.ts'

@@ -4,7 +4,7 @@
  */
 import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
-import { isInstance } from '../../std/errors/thrown.ts'
+import { isInstance } from '../../std/errors/thrown-values.ts'
 import { CliError } from '../shell/exit-codes.ts'
 import { localDeadLetters } from '../shell/home-reader.ts'
 import { requestNodeJson, type RemoteOptions } from '../shell/node-requests.ts'

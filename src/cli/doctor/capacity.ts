@@ -1,6 +1,6 @@
 /** Runs the capacity check that an app with the default options would run at startup, for this machine and this data directory. */
 import { limitTable } from '../../app/options.ts'
-import type { Finding } from '../../link/finding-contract.ts'
+import type { Finding } from '../../link/doctor-report-contract.ts'
 import { checkSustainableRate, diskForOutcomes } from '../../owner/capacity/sustainable-rate.ts'
 import { diskUsage, memoryBytes } from '../../std/os/machine.ts'
 import { nearestExistingFolder } from './disk.ts'
@@ -20,7 +20,7 @@ export async function checkCapacity(
 
 /** Returns the number of bytes that new outcomes can reuse inside the home database files of a directory. */
 async function reusableBytes(dataDir: string): Promise<number> {
-  const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
+  const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/read-only-home.ts')
   let bytes = 0
   for (const path of homesIn(dataDir)) {
     try {

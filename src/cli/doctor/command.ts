@@ -3,10 +3,10 @@
  * reports the problems of a running node instead.
  */
 import { type Command, Option } from 'commander'
-import { type Finding, type Level, type Report, reportOf } from '../../link/finding-contract.ts'
+import { type Finding, type Level, type Report, reportOf } from '../../link/doctor-report-contract.ts'
 import { pluralize } from '../../std/text/format.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
-import { wrapAction } from '../shell/action.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
+import { wrapAction } from '../shell/action-wrapper.ts'
 import { checkFileSystem, checkFolder, checkSpace, nearestExistingFolder, checkSync, measureSync } from './disk.ts'
 import { checkDatabases, checkOwner, checkPrivacy, readContents } from './databases.ts'
 import { checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite, readClock } from './machine.ts'

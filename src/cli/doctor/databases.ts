@@ -7,8 +7,8 @@ import { join, resolve } from 'node:path'
 import { formatBytes, formatCount, pluralize } from '../../std/text/format.ts'
 import { restrictAccessAdvice } from '../../std/os/permission-warnings.ts'
 import { isWorldAccessible } from '../../std/os/private-files.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
-import { type Finding, finding } from '../../link/finding-contract.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
+import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 
 export interface DataDirContents {
   /** The SQLite files in the directory. */
@@ -67,7 +67,7 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
   const name = `database ${file}`
   const repair = 'Restore all files of the app from one backup. Do not delete a single file, because home holds the acknowledged commands.'
   try {
-    const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
+    const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/read-only-home.ts')
     const home = homesIn(dataDir).includes(path) ? openHomeReadOnly(path) : null
     const text = home === null ? '' : `; home of the app: ${formatCounts(home.records.counts())}`
     home?.close()

@@ -7,7 +7,7 @@ import { dirname, join, resolve } from 'node:path'
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
 import { diskUsage } from '../../std/os/machine.ts'
 import { createFile } from '../../std/os/private-files.ts'
-import { type Finding, finding } from '../../link/finding-contract.ts'
+import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 
 /** Returns the data directory if it exists, and otherwise its nearest existing ancestor. */
 export function nearestExistingFolder(dataDir: string): string {

@@ -3,8 +3,8 @@ import { readFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { formatBytes, formatCount } from '../../std/text/format.ts'
 import { memoryBytes } from '../../std/os/machine.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
-import { type Finding, finding } from '../../link/finding-contract.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
+import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 
 const nodeVersionMin = [20, 20, 0] as const
 

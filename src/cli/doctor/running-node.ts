@@ -4,10 +4,10 @@
  */
 import type { BlockedKey, DeadLetter } from '../../home/contract.ts'
 import type { NodeStatus, OwnerStatus } from '../../link/contract.ts'
-import { diagnose } from '../../link/diagnosis.ts'
-import type { Report } from '../../link/finding-contract.ts'
+import { diagnose } from '../../link/diagnose-app.ts'
+import type { Report } from '../../link/doctor-report-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { requestNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
 

@@ -1,8 +1,8 @@
 /**
  * Computes statistics of a node's command queue during a load run, and compares the node's measurements with the
- * predictions of the batch model (`models/batches.ts`).
+ * predictions of the batch model (`models/batch-queueing-model.ts`).
  */
-import { type BatchSample, type BatchTime, fitBatchTime, type LanePrediction, predictLanes } from '../../models/batches.ts'
+import { type BatchSample, type BatchTime, fitBatchTime, type LanePrediction, predictLanes } from '../../models/batch-queueing-model.ts'
 import type { NodeSample, Observation } from './metrics-poller.ts'
 
 export interface BacklogRun {

@@ -1,10 +1,10 @@
 /** Defines `headrace load`, which sends many commands and queries to a running node and reports the results. */
 import { type Command, Option } from 'commander'
 import { addOldLoadFlags } from '../../deprecated/cli/load.ts'
-import { wrapAction } from '../shell/action.ts'
+import { wrapAction } from '../shell/action-wrapper.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseAddress, headerOption, parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
-import type { LoadFlags } from './run.ts'
+import type { LoadFlags } from './run-load-test.ts'
 import { defaultUrl } from '../shell/node-requests.ts'
 
 const help = `
@@ -100,7 +100,9 @@ export function addLoad(program: Command): void {
     .option('--json', 'print the summary as one JSON object')
     .addHelpText('after', help)
     .action(
-      wrapAction<LoadFlags>(async ({ terminal, options, args }) => (await import('./run.ts')).load(terminal, options, args[0] ?? null)),
+      wrapAction<LoadFlags>(async ({ terminal, options, args }) =>
+        (await import('./run-load-test.ts')).load(terminal, options, args[0] ?? null),
+      ),
     )
   addOldLoadFlags(command)
 }

@@ -8,7 +8,7 @@ import { findJsonSyntaxError } from '../../std/json/json-syntax-error.ts'
 import { decodeUtf8 } from '../../std/json/json-input.ts'
 import type { Random } from '../../std/random.ts'
 import { isThenable } from '../../std/async/thenable.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { importFile } from '../../process/app-file.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 

@@ -5,7 +5,7 @@ import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { createRandom } from '../../std/random.ts'
 import type { CompletedJob } from './response.ts'
 import { type LoadResult, type LoadOptions, runLoad } from './load-generator.ts'
-import { bulkSender, mixedSender, querySender, singleSender } from './sender.ts'
+import { bulkSender, mixedSender, querySender, singleSender } from './request-senders.ts'
 import { isClean, ResponseStatistics } from './response-statistics.ts'
 import { createTransport, type Transport } from './transport.ts'
 

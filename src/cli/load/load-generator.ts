@@ -17,7 +17,7 @@ import type { Random } from '../../std/random.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import type { JobResponse, CompletedJob, Job, JobKind } from './response.ts'
 import { IdempotencyCheck, type ResponseDifference, type RepeatCounts } from './idempotency-check.ts'
-import type { Sender } from './sender.ts'
+import type { Sender } from './request-senders.ts'
 
 export interface LoadOptions {
   readonly sender: Sender

@@ -1,7 +1,7 @@
 /** The requests of a load test, and the classification of their responses as an HTTP client sees them. */
 import type { Reply } from '../../client/single-request.ts'
 import { documentOf } from '../../client/problem-document.ts'
-import { textFieldOf } from '../../std/errors/thrown.ts'
+import { textFieldOf } from '../../std/errors/thrown-values.ts'
 
 export type JobKind = 'command' | 'query'
 

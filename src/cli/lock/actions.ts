@@ -7,7 +7,7 @@ import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { loadDriver } from '../../engines/load-driver.ts'
 import { parseEngineUrl } from '../../engines/engine-url.ts'
-import { requireTables } from '../shell/existing-tables.ts'
+import { requireTables } from '../shell/require-tables.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 export interface LockFlags {

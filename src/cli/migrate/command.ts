@@ -1,9 +1,9 @@
 /** Defines `headrace migrate`, which creates the tables that Headrace needs for transactions across several databases. */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action.ts'
+import { wrapAction } from '../shell/action-wrapper.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import type { MigrateFlags } from './migration.ts'
-import type { ReleaseFlags } from './release-databases.ts'
+import type { ReleaseFlags } from './release-database-ownership.ts'
 import { collectValues, urlOption } from '../shell/database-arguments.ts'
 
 const help = `
@@ -71,7 +71,7 @@ export function addMigrate(program: Command): void {
     .action(
       wrapAction<MigrateFlags & ReleaseFlags>(async ({ terminal, options, args: [file] }) =>
         options.release === true
-          ? (await import('./release-databases.ts')).releaseDatabases(terminal, options, file)
+          ? (await import('./release-database-ownership.ts')).releaseDatabases(terminal, options, file)
           : (await import('./migration.ts')).migrate(terminal, options, file),
       ),
     )

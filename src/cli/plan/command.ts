@@ -5,10 +5,10 @@
 import { type Command, InvalidArgumentError } from 'commander'
 import { limitTable } from '../../app/options.ts'
 import { smallResultBytes } from '../../models/storage.ts'
-import { wrapAction } from '../shell/action.ts'
+import { wrapAction } from '../shell/action-wrapper.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
-import type { PlanFlags } from './run.ts'
+import type { PlanFlags } from './run-capacity-plan.ts'
 
 const help = `
 Estimates what a command rate needs with home in SQLite or PostgreSQL: disk,
@@ -50,7 +50,9 @@ export function addPlan(program: Command): void {
     .option('--json', 'print the result as one JSON object')
     .addHelpText('after', help)
     .action(
-      wrapAction<PlanFlags>(async ({ terminal, options, args: [run] }) => (await import('./run.ts')).plan(terminal, options, run ?? null)),
+      wrapAction<PlanFlags>(async ({ terminal, options, args: [run] }) =>
+        (await import('./run-capacity-plan.ts')).plan(terminal, options, run ?? null),
+      ),
     )
 }
 

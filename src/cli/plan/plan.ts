@@ -5,7 +5,7 @@
  * Every node serves HTTP, so HTTP capacity grows with the number of nodes. Command capacity does not grow, because a
  * single owner process on one node applies all commands.
  */
-import { type BatchTime, kneeRatePerSecond, predictLanes } from '../../models/batches.ts'
+import { type BatchTime, kneeRatePerSecond, predictLanes } from '../../models/batch-queueing-model.ts'
 import { successOfTry } from '../../models/transaction-success.ts'
 
 export interface Rates {

@@ -3,12 +3,12 @@
  * and their dead letters.
  */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action.ts'
+import { wrapAction } from '../shell/action-wrapper.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { sharedPartitions } from '../../queue/contract.ts'
 import { parseDuration, integerParser } from '../shell/flags.ts'
 import { collectValues } from '../shell/database-arguments.ts'
-import type { CancelFlags, ChangeFlags, DelayFlags, PurgeFlags, RedriveFlags } from './change.ts'
+import type { CancelFlags, ChangeFlags, DelayFlags, PurgeFlags, RedriveFlags } from './mutating-actions.ts'
 import type { ListFlags } from './list.ts'
 import type { PeekFlags } from './peek.ts'
 import type { PublishFlags, StatusFlags } from './publish.ts'
@@ -202,7 +202,7 @@ export function addQueue(program: Command): void {
       .addHelpText('after', pauseHelp)
       .action(
         wrapAction<ChangeFlags>(async ({ terminal, options, args: [topic = ''] }) =>
-          (await import('./change.ts')).setPaused(terminal, options, topic, action === 'pause'),
+          (await import('./mutating-actions.ts')).setPaused(terminal, options, topic, action === 'pause'),
         ),
       )
   }
@@ -212,7 +212,7 @@ export function addQueue(program: Command): void {
     .addHelpText('after', cancelHelp)
     .action(
       wrapAction<CancelFlags>(async ({ terminal, options, args: [topic = ''] }) =>
-        (await import('./change.ts')).cancel(terminal, options, topic),
+        (await import('./mutating-actions.ts')).cancel(terminal, options, topic),
       ),
     )
 
@@ -222,7 +222,7 @@ export function addQueue(program: Command): void {
     .addHelpText('after', exitCodesHelp)
     .action(
       wrapAction<DelayFlags>(async ({ terminal, options, args: [topic = ''] }) =>
-        (await import('./change.ts')).delay(terminal, options, topic),
+        (await import('./mutating-actions.ts')).delay(terminal, options, topic),
       ),
     )
 
@@ -233,7 +233,7 @@ export function addQueue(program: Command): void {
     .addHelpText('after', purgeHelp)
     .action(
       wrapAction<PurgeFlags>(async ({ terminal, options, args: [topic = ''] }) =>
-        (await import('./change.ts')).purge(terminal, options, topic),
+        (await import('./mutating-actions.ts')).purge(terminal, options, topic),
       ),
     )
 
@@ -243,7 +243,7 @@ export function addQueue(program: Command): void {
     .addHelpText('after', redriveHelp)
     .action(
       wrapAction<RedriveFlags>(async ({ terminal, options, args: [topic = ''] }) =>
-        (await import('./change.ts')).redrive(terminal, options, topic),
+        (await import('./mutating-actions.ts')).redrive(terminal, options, topic),
       ),
     )
 

@@ -7,7 +7,7 @@ import { allPartitions } from '../../queue/partition.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { type Align, truncateText, formatTable, type Terminal, widthOf } from '../shell/terminal.ts'
 import { suggestCommand } from './suggested-commands.ts'
-import { openGroup, type QueueFlags, withQueues } from './open.ts'
+import { openGroup, type QueueFlags, withQueues } from './open-topics.ts'
 
 export interface PeekFlags extends QueueFlags {
   readonly group?: string

@@ -4,11 +4,11 @@ import { newMessage, withJobIdentity } from '../../queue/message.ts'
 import { queueLimitTable } from '../../queue/options.ts'
 import { statusOf } from '../../queue/status/status.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { parseJson } from '../../std/json/json-input.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { truncateText, type Terminal } from '../shell/terminal.ts'
-import { openGroup, type QueueFlags, withQueues } from './open.ts'
+import { openGroup, type QueueFlags, withQueues } from './open-topics.ts'
 
 export interface PublishFlags extends QueueFlags {
   readonly group?: string

@@ -1,7 +1,7 @@
 /** Builds the command lines that `headrace queue` suggests to the user. */
 import { redactUrl } from '../../connections/url.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
-import type { QueueFlags } from './open.ts'
+import type { QueueFlags } from './open-topics.ts'
 
 /**
  * Returns a command line that the user can run as shown, and that targets the same queues and the same consumer group.

@@ -4,7 +4,7 @@ import { pluralize } from '../../std/text/format.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { type QueueFlags, withQueues } from './open.ts'
+import { type QueueFlags, withQueues } from './open-topics.ts'
 
 export interface UpgradeFlags extends QueueFlags {
   readonly group?: readonly string[]

@@ -9,10 +9,10 @@ import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { printProblem, type Terminal } from '../shell/terminal.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
-import { type SagaFlags, withLog } from './open-log.ts'
+import { type SagaFlags, withLog } from './open-saga-log.ts'
 import { printRun, printRuns, formatSummary } from './render.ts'
 
-export type { SagaFlags } from './open-log.ts'
+export type { SagaFlags } from './open-saga-log.ts'
 
 export interface ListFlags extends SagaFlags {
   readonly status?: RunStatus

@@ -4,7 +4,7 @@
  */
 import { accessSync, constants, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 
 /** Throws 'data-unreadable' if the current user has no permission to read the file or folder. */

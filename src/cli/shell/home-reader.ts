@@ -5,7 +5,7 @@
 import { statSync } from 'node:fs'
 import { type DeadLetterDocument, deadLetterDocument } from '../../edge/routes/admin.ts'
 import type { DeadLetter, StoredOutcome } from '../../home/contract.ts'
-import type { ReadOnlyHome } from '../../home/sqlite/inspect.ts'
+import type { ReadOnlyHome } from '../../home/sqlite/read-only-home.ts'
 import { scopedId } from '../../owner/outcome.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
@@ -57,7 +57,7 @@ export async function localOutcome(dataDir: string, command: string, tenant: str
  */
 export async function findHomeFile(data: string): Promise<string> {
   requireReadable(data)
-  const { homesIn } = await import('../../home/sqlite/inspect.ts')
+  const { homesIn } = await import('../../home/sqlite/read-only-home.ts')
   const [home, ...others] = homesIn(data)
   if (home !== undefined && others.length === 0) return home
   if (home !== undefined)
@@ -97,7 +97,7 @@ async function withReader<Result>(data: string, query: (reader: HomeReader) => R
 
 async function openHomeReader(data: string, forOutcomes: boolean): Promise<HomeReader> {
   const path = await findHomeFile(data)
-  const { openHomeReadOnly } = await import('../../home/sqlite/inspect.ts')
+  const { openHomeReadOnly } = await import('../../home/sqlite/read-only-home.ts')
   const { records, close } = openHomeReadOnly(path, forOutcomes) as ReadOnlyHome
   return {
     deadLetters: (after, limit) => records.dead.list(after, limit),
@@ -114,7 +114,7 @@ async function openHomeReader(data: string, forOutcomes: boolean): Promise<HomeR
  */
 async function openLegacyJournal(data: string): Promise<HomeReader | null> {
   const [{ readHomeSummary, homesIn }, { openPendingJournal }] = await Promise.all([
-    import('../../home/sqlite/inspect.ts'),
+    import('../../home/sqlite/read-only-home.ts'),
     import('../../home/journal/open.ts'),
   ])
   const journal =

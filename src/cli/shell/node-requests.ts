@@ -1,9 +1,9 @@
 /** Sends HTTP requests to a running node, for the subcommands that inspect or repair its state. */
-import { fetchAdmin } from '../../admin/request.ts'
+import { fetchAdmin } from '../../admin/fetch-admin.ts'
 import { reasonOf as networkReasonOf } from '../../client/network-error.ts'
 import { type Redirect, redirectAdvice, redirectOf, isCausedByRedirect } from '../../client/redirect.ts'
 import { certificateTimeRemedy } from '../../connections/tls.ts'
-import { fieldOf, textFieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf, textFieldOf } from '../../std/errors/thrown-values.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 
 export interface RemoteOptions {

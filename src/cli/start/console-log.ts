@@ -3,7 +3,7 @@
  * Fastify's logger interface.
  */
 import type { FastifyBaseLogger } from 'fastify'
-import { errorMessage, isError } from '../../std/errors/thrown.ts'
+import { errorMessage, isError } from '../../std/errors/thrown-values.ts'
 import { truncateText, type Terminal } from '../shell/terminal.ts'
 
 export const logLevels = ['fatal', 'error', 'warn', 'info', 'debug', 'trace', 'silent'] as const

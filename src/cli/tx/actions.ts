@@ -2,16 +2,16 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { pluralize } from '../../std/text/format.ts'
-import type { Deployment } from '../../transaction/coordinator/deployment.ts'
+import type { Deployment } from '../../transaction/coordinator/deployment-databases.ts'
 import { type Doubt, type DoubtVerdict, resolveDoubt, showDoubt } from '../../transaction/coordinator/in-doubt.ts'
-import { parseGid } from '../../transaction/coordinator/gid.ts'
+import { parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import type { DatabaseFlags } from '../shell/database-arguments.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { resolutionAdvice } from './resolution-advice.ts'
 import { printUnavailable, printBranches, printDoubt, printDoubts } from './render.ts'
-import { openDeployments, type OpenOptions, type Deployments } from './deployments.ts'
+import { openDeployments, type OpenOptions, type Deployments } from './open-databases.ts'
 
 export interface ListFlags extends DatabaseFlags {
   readonly deployment?: string

@@ -1,11 +1,11 @@
 /** Formats in-doubt transactions for display in a terminal. */
 import { formatDuration } from '../../std/text/format.ts'
 import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transaction/coordinator/in-doubt.ts'
-import { parseGid } from '../../transaction/coordinator/gid.ts'
+import { parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
 import { type Style, formatTable, type Terminal } from '../shell/terminal.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
 import { type Advice, mayHaveEnded } from './resolution-advice.ts'
-import type { UnavailableDatabase } from './deployments.ts'
+import type { UnavailableDatabase } from './open-databases.ts'
 
 const stateStyles: Readonly<Record<DoubtState, Style>> = {
   'undecided': 'cyan',

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { Deployment } from '../../transaction/coordinator/deployment.ts'
+import type { Deployment } from '../../transaction/coordinator/deployment-databases.ts'
 import type { Doubt } from '../../transaction/coordinator/in-doubt.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { resolutionAdvice } from './resolution-advice.ts'

@@ -8,8 +8,8 @@
  * batch is still prepared, no caller has received an outcome from it. If home is lost, resent commands of that batch
  * cannot be recognised as duplicates.
  */
-import { claimPrefix } from '../../databases/sql/database-claim.ts'
-import type { Deployment } from '../../transaction/coordinator/deployment.ts'
+import { claimPrefix } from '../../databases/sql/ownership-claim-key.ts'
+import type { Deployment } from '../../transaction/coordinator/deployment-databases.ts'
 import type { Doubt } from '../../transaction/coordinator/in-doubt.ts'
 
 /** The maximum number of claims that are read from each database. A claim is a row that records which app uses the database. */

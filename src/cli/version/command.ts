@@ -1,8 +1,8 @@
 /** Defines `headrace version`, which prints the version information that a bug report needs. */
 import type { Command } from 'commander'
-import { wrapAction } from '../shell/action.ts'
+import { wrapAction } from '../shell/action-wrapper.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
-import { version } from '../../process/package.ts'
+import { version } from '../../process/package-info.ts'
 import { formatTable } from '../shell/terminal.ts'
 
 export function addVersion(program: Command): void {

@@ -13,7 +13,7 @@ import { readFileSync, realpathSync, statSync } from 'node:fs'
 import { dirname, resolve, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { createJiti } from 'jiti'
-import { entryFiles } from '../../process/package.ts'
+import { entryFiles } from '../../process/package-info.ts'
 
 /** The maximum number of watched files. The files that are closest to the entry file in the import graph take priority. */
 const filesMax = 5_000

@@ -16,10 +16,10 @@ import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.
 import { grpcStatus } from '../../connections/grpc.ts'
 import { checkStatus, type Route, type Session } from '../../connections/rocketmq/session.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import type { LogEntry } from '../contract.ts'
 import { toLogMessage, nameInRocketmq } from './message.ts'
-import { RedeliveryHorizon } from './redelivery-horizon.ts'
+import { RedeliveryHorizon } from './redelivery-watermark.ts'
 
 const { Code } = definition
 

@@ -1,6 +1,6 @@
 /** Classifies the failures of a request to one etcd member. The resulting errors contain no secrets. */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { grpcStatus } from '../grpc.ts'
 import { tlsFailure } from '../tls.ts'
 

@@ -1,7 +1,7 @@
 /** Loads the Kafka client library on first use, because the library requires a newer Node.js than the rest of Headrace. */
 import type * as Library from '@platformatic/kafka'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 
 export type Client = typeof Library
 

@@ -3,7 +3,7 @@
  * the cause, because they contain the requests.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import { tlsFailure } from '../tls.ts'
 import type { Client } from './client.ts'
 import type { KafkaUrl } from './url.ts'

@@ -4,7 +4,7 @@
  */
 import type { Connection, ConnectionOptions, Pool, PoolOptions, QueryOptions } from 'mysql2/promise'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 
 export interface MysqlDriver {
   createPool(options: PoolOptions): Pool

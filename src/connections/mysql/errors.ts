@@ -9,7 +9,7 @@ import { tlsFailure } from '../tls.ts'
 import { notNullNames, violationDetails } from '../constraint-violation.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/errors/thrown.ts'
+import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/errors/thrown-values.ts'
 
 /** An error that `mysql2` throws. */
 export interface MysqlClientError extends Error {

@@ -11,7 +11,7 @@
  * An interrupted script can resume from any of these three states.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { errno, errnoOf } from './errors.ts'
 import {
   columnsProbe,

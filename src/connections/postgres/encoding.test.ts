@@ -15,7 +15,7 @@ import { postgresQueue } from '../../queue/postgres/engine.ts'
 import { testSeed } from '../../testing/seed.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { createCoordinator } from '../../transaction/coordinator/coordinator.ts'
-import { participantSagaLog } from '../../transaction/orchestrator/participant-log.ts'
+import { participantSagaLog } from '../../transaction/orchestrator/sql-saga-log.ts'
 import { postgresSagaSql } from '../../transaction/orchestrator/tables.ts'
 import { ServerEncoding, unescapedJson } from './encoding.ts'
 

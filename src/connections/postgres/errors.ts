@@ -7,7 +7,7 @@
  */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage, textFieldOf } from '../../std/errors/thrown.ts'
+import { errorMessage, textFieldOf } from '../../std/errors/thrown-values.ts'
 import { tableRefusedByPolicy } from './row-security.ts'
 import { rowSecurityMessages } from './schema.ts'
 import { stepsRefusedSqlState } from './migration-steps.ts'
@@ -115,7 +115,7 @@ export function isStalePlan(error: unknown): boolean {
 
 /**
  * The start of the SQL line with which a statement verifies that its columns still have the expected types. See
- * `databases/postgres/methods/methods.ts`.
+ * `databases/postgres/methods/database-methods.ts`.
  */
 export const typesCheck = 'where (true or exists (select from'
 /**

@@ -3,7 +3,7 @@
  * tables are found through the search path, and may have the user's own policies, for example to separate tenants. So
  * Headrace refuses only configurations that cannot work.
  */
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 
 /**
  * Returns a query for the tables in which no policy lets the current account see any row. The query returns one row,

@@ -1,6 +1,6 @@
 /** Translates the error replies of a Redis server into Headrace errors that contain no secrets. */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 
 /**
  * Returns the `HeadraceError` for an error reply of the server, or null if `error` is not such a reply. `server` names

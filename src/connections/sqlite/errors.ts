@@ -1,7 +1,7 @@
 /** Translates SQLite result codes into Headrace errors. See https://www.sqlite.org/rescode.html */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { notNullNames, violationDetails } from '../constraint-violation.ts'
 
 interface SqliteError extends Error {

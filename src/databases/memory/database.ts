@@ -1,10 +1,10 @@
 /** Implements the database methods of the in-memory database, both inside the session of a branch and for reading committed data. */
 import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
-import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/method-options.ts'
+import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/database-method-options.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { InternalInsertOptions, InternalUpsertOptions } from '../sql/method-calls.ts'
+import type { InternalInsertOptions, InternalUpsertOptions } from '../sql/database-method-calls.ts'
 import { templateOf } from '../sql/compiled-queries.ts'
-import { keyText } from '../sql/key-text.ts'
+import { keyText } from '../sql/row-key-string.ts'
 import { expandLists } from '../sql/list-parameters.ts'
 import { changedColumns, nonKeyColumns } from '../sql/validation.ts'
 import { keyOf, type MemoryStore, type Session, type StoredTable } from './store.ts'

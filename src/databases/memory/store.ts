@@ -9,7 +9,7 @@ import type { Row } from '../contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
-import { keyText } from '../sql/key-text.ts'
+import { keyText } from '../sql/row-key-string.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 export interface MemoryTable {

@@ -26,17 +26,17 @@
 import type { Database, Row } from '../contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { databaseOf, type MethodCall } from '../sql/method-calls.ts'
-import { scopedClient, mysqlMethods } from '../../connections/scoped-client.ts'
+import { databaseOf, type MethodCall } from '../sql/database-method-calls.ts'
+import { scopedClient, mysqlMethods } from '../../connections/transaction-scoped-client.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import type { Layout } from './system-tables/layout.ts'
+import type { Layout } from './system-tables/naming-variants.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import type { Result } from '../../connections/mysql/results.ts'
 import type { Quote } from './methods/values.ts'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
-import { DatabaseMethods, type DatabaseMethodsOptions } from './methods/methods.ts'
+import { DatabaseMethods, type DatabaseMethodsOptions } from './methods/database-methods.ts'
 
 /** How long the rollback of an aborted branch may take before its connection is closed, in milliseconds. */
 const abortTimeoutMs = 2_000

@@ -23,7 +23,7 @@ import type { MysqlDriver } from '../../connections/mysql/driver.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { findLockHolders } from './lock-holders.ts'
 import { migrateDatabase, migrationText, moveDatabase } from './system-tables/migrate.ts'
-import { readerOf } from '../sql/method-calls.ts'
+import { readerOf } from '../sql/database-method-calls.ts'
 import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/system-tables.ts'
 import { IdentifierQuoter } from '../sql/validation.ts'
 import { checkEpochs, decisionInsert, deleteByGid, epochStatements, markedRead, refuseOutdated, xidOf } from './system-tables/statements.ts'
@@ -32,7 +32,7 @@ import { PreparedBranches } from './prepared-branches.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { auxiliaryLockWaitS, Pools, type PoolsOptions } from './pools.ts'
 import { TableMetadataCache } from './catalog/table-metadata.ts'
-import { DatabaseMethods } from './methods/methods.ts'
+import { DatabaseMethods } from './methods/database-methods.ts'
 
 /** The maximum number of global transaction ids (gids) in one statement. */
 const gidsPerStatementMax = 1_000

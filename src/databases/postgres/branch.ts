@@ -18,8 +18,8 @@ import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
-import { databaseOf, type MethodCall } from '../sql/method-calls.ts'
-import { scopedClient, postgresMethods } from '../../connections/scoped-client.ts'
+import { databaseOf, type MethodCall } from '../sql/database-method-calls.ts'
+import { scopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { epochOutdatedError } from '../sql/system-tables.ts'
 import { lostInCommit, sqlState } from '../../connections/postgres/errors.ts'
@@ -40,7 +40,7 @@ import {
 import { mergeRowResults } from './methods/partial-indexes.ts'
 import { restoreZoneSql, sessionSettingsSql, transactionSettings, transactionSettingsQuery, setUtcSql } from './session-settings.ts'
 import { PipelinedCalls } from './pipelined-calls.ts'
-import type { Statement, DatabaseMethods } from './methods/methods.ts'
+import type { Statement, DatabaseMethods } from './methods/database-methods.ts'
 
 /** How long ROLLBACK may take, in milliseconds. After that time the connection is closed, which also rolls the transaction back. */
 const rollbackTimeoutMs = 2_000

@@ -6,7 +6,7 @@ import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.
 import { redactUrl } from '../../connections/url.ts'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { checkHandleOptions } from '../sql/handle-options.ts'
+import { checkHandleOptions } from '../sql/database-options.ts'
 
 export interface PostgresOptions {
   /** The connection URL, in the form `postgres://user:password@host:port/database`. */

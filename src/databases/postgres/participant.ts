@@ -1,7 +1,7 @@
 /**
  * Lets a PostgreSQL database take part in transactions across several databases, using PREPARE TRANSACTION.
  *
- * `branch.ts` runs transactions, `reader.ts` runs reads, and `prepared-branches.ts` commits or rolls back prepared
+ * `branch.ts` runs transactions, `query-reader.ts` runs reads, and `prepared-branches.ts` commits or rolls back prepared
  * branches. This file handles the commit decisions and the owners' epochs.
  *
  * https://www.postgresql.org/docs/current/sql-prepare-transaction.html
@@ -33,7 +33,7 @@ import { findLockHolders } from './lock-holders.ts'
 import { noResult, type PipelineStatement, type Result } from '../../connections/postgres/pipeline.ts'
 import type { ResolvedOptions } from './options.ts'
 import { moveTables, type Run } from '../../connections/postgres/move-tables.ts'
-import { moveSharedTables, type SharedTables } from '../../connections/postgres/shared-tables.ts'
+import { moveSharedTables, type SharedTables } from '../../connections/postgres/queue-lock-schema.ts'
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { movableSystemTables } from './system-tables/move.ts'
 import { SystemSchema } from './system-tables/schema.ts'
@@ -47,9 +47,9 @@ import {
 } from './system-tables/statements.ts'
 import { arrayOf } from './methods/values.ts'
 import { PreparedBranches } from './prepared-branches.ts'
-import { postgresReader } from './reader.ts'
+import { postgresReader } from './query-reader.ts'
 import { mentionsAddedTable, upgradeProblem, upgradeRemedy } from './system-tables/upgrade.ts'
-import { DatabaseMethods } from './methods/methods.ts'
+import { DatabaseMethods } from './methods/database-methods.ts'
 import {
   homeStepsProblem,
   homeStepsRemedy,

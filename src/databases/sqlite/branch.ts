@@ -14,12 +14,12 @@
 import type { Database } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
-import { type ClientMethods, scopedClient } from '../../connections/scoped-client.ts'
+import { type ClientMethods, scopedClient } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
-import { writeHandle } from './handle.ts'
+import { writeHandle } from './database-handles.ts'
 import type { PackedRows } from './methods/packed-rows.ts'
 import type { Connections, WriteTransaction } from './connections.ts'
-import type { PackedCall } from './methods/methods.ts'
+import type { PackedCall } from './methods/database-methods.ts'
 
 const clientMethods: ClientMethods = {
   sends: new Set(['exec', 'prepare', 'createTagStore', 'applyChangeset', 'run', 'get', 'all', 'iterate']),

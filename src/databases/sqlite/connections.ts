@@ -15,7 +15,7 @@ import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { makeFolder } from '../../std/os/private-files.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { abortError } from '../sql/abort-error.ts'
@@ -26,7 +26,7 @@ import { SystemTables, refuseAppFile } from './system-tables/statements.ts'
 import { systemTables } from './system-tables/tables.ts'
 import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
 import { applyUserSchema, type Schema } from './user-schema.ts'
-import { DatabaseMethods } from './methods/methods.ts'
+import { DatabaseMethods } from './methods/database-methods.ts'
 
 /**
  * How long SQLite may block the thread while waiting for another process's lock, in milliseconds. Longer waits are

@@ -6,7 +6,7 @@ import { resolve } from 'node:path'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
-import { checkHandleOptions } from '../sql/handle-options.ts'
+import { checkHandleOptions } from '../sql/database-options.ts'
 import { SqliteParticipant } from './participant.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 

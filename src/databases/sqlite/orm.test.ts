@@ -6,9 +6,9 @@ import { afterAll, expect, it, onTestFinished } from 'vitest'
 import type { Row } from '../contract.ts'
 import { ormConformance } from '../test-support/orm-conformance.ts'
 import { sqlite } from './database.ts'
-import { writeHandle } from './handle.ts'
+import { writeHandle } from './database-handles.ts'
 import { packRows } from './methods/packed-rows.ts'
-import { DatabaseMethods } from './methods/methods.ts'
+import { DatabaseMethods } from './methods/database-methods.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-orm-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))

@@ -24,7 +24,7 @@ import type {
 import { SqliteBranch } from './branch.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { abortError } from '../sql/abort-error.ts'
-import { readHandle } from './handle.ts'
+import { readHandle } from './database-handles.ts'
 import { systemTables } from './system-tables/tables.ts'
 import { sqliteScript } from '../../connections/sqlite/migration-steps.ts'
 import { lastVersion } from '../../connections/migration-steps.ts'

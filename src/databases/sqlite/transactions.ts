@@ -15,8 +15,8 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
-import { writeHandle } from './handle.ts'
-import { DatabaseMethods } from './methods/methods.ts'
+import { writeHandle } from './database-handles.ts'
+import { DatabaseMethods } from './methods/database-methods.ts'
 import { upgradeUserCreatedTables } from './system-tables/user-created-tables.ts'
 
 export interface SqliteTransactionsOptions {

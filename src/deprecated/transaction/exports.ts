@@ -25,12 +25,12 @@ export {
   /** @deprecated */ type PlanBranch,
   /** @deprecated */ type PlanInput,
   /** @deprecated */ type Protocol,
-} from '../../transaction/coordinator/planner.ts'
+} from '../../transaction/coordinator/commit-protocol-planner.ts'
 export {
   /** @deprecated Use the fields of a `Doubt` (an in-doubt transaction), which contain the parts of its global transaction id. */ homeTag,
   /** @deprecated Use the fields of a `Doubt` (an in-doubt transaction), which contain the parts of its global transaction id. */ parseGid,
   /** @deprecated */ type GidParts,
-} from '../../transaction/coordinator/gid.ts'
+} from '../../transaction/coordinator/global-transaction-id.ts'
 export {
   /** @deprecated Use `coordinator.stats()`. */ measuredShare,
   /** @deprecated Use `coordinator.stats()`. */ successOfTry,
@@ -75,7 +75,7 @@ export type {
 export type {
   /** @deprecated */ CallHandlers,
   /** @deprecated */ CallOperation,
-} from '../../transaction/http/barrier.ts'
+} from '../../transaction/http/idempotency-barrier.ts'
 export type {
   /** @deprecated */ HttpFinalStepOptions,
 } from '../../transaction/http/steps.ts'
@@ -88,7 +88,7 @@ export type {
 } from '../../transaction/http/client.ts'
 export type {
   /** @deprecated */ CallLimits,
-} from '../../transaction/orchestrator/call-limits.ts'
+} from '../../transaction/orchestrator/call-retry-limits.ts'
 export type {
   /** @deprecated */ WaitOptions,
 } from '../../transaction/orchestrator/orchestrator-contract.ts'
@@ -98,7 +98,7 @@ export type {
 } from '../../transaction/orchestrator/journal.ts'
 export type {
   /** @deprecated */ CallContext,
-} from '../../transaction/orchestrator/owned-run.ts'
+} from '../../transaction/orchestrator/run-executor.ts'
 export type {
   /** @deprecated */ Saga,
   /** @deprecated */ SagaSteps,
@@ -114,4 +114,4 @@ export type {
   /** @deprecated */ ThreePhaseContext,
 } from '../../transaction/three-phase/three-phase.ts'
 export { retriesFor } from './retries.ts'
-export { openSite, type Site, type SiteOptions } from './site.ts'
+export { openSite, type Site, type SiteOptions } from './deployment-aliases.ts'

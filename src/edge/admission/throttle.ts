@@ -17,7 +17,7 @@
  * command.
  */
 import type { Registry } from 'prom-client'
-import { Counters } from '../../observe/series.ts'
+import { Counters } from '../../observe/counters-and-histograms.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import { type Problem, problemOf } from '../routes/problem-document.ts'

@@ -12,7 +12,7 @@ import type { Link, ListedDeadLetter, RedrivePage } from '../../link/contract.ts
 import { forward } from '../../link/forward.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseJson } from '../../std/json/json-input.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 
 const deadLettersMax = 1_000
 const bodyBytesMax = 256 * 1024

@@ -17,7 +17,7 @@ import { insertOutcomes, locatorOf } from '../postgres/outcome-statements.ts'
 import { prepareHomeDatabase, refuseOtherHome } from '../postgres/start.ts'
 import * as sql from '../postgres/statements.ts'
 import { initialRotation, lastSegment, withOutcomes } from '../postgres/table-rotation.ts'
-import { refuseOtherQueue } from '../queue-binding.ts'
+import { refuseOtherQueue } from '../command-queue-check.ts'
 import { closeWithTimeout, deploymentOf, retryWhileUnavailable } from '../servers/recovery.ts'
 import type { JournalImport, ImportTarget } from './import-contract.ts'
 

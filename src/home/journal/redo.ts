@@ -9,11 +9,11 @@ import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { corruptFileError } from '../sqlite/records/checksum.ts'
 import type { AppFile } from '../sqlite/file.ts'
-import { journalMarkers, journalTable } from '../sqlite/file-marker.ts'
+import { journalMarkers, journalTable } from '../sqlite/last-batch-marker.ts'
 import { SecondaryFile } from '../sqlite/redo/secondary-file.ts'
 import type { Redo } from '../sqlite/redo/redo-log.ts'
 import { fsyncPath } from '../sqlite/backup/atomic-replace.ts'
-import type { Journal } from './journal.ts'
+import type { Journal } from './legacy-journal-file.ts'
 
 /**
  * Applies the missing redo to each file. Writes nothing unless all files are consistent with the journal. Afterwards

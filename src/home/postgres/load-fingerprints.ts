@@ -1,6 +1,6 @@
 /**
  * Loads the fingerprints (short hashes) of the command ids in one segment of an outcome table, while a new owner is
- * already applying batches. Reads the fingerprints that were saved for the segment (id-pages.ts) if they exist, and the
+ * already applying batches. Reads the fingerprints that were saved for the segment (fingerprint-pages.ts) if they exist, and the
  * table's index otherwise. Failed reads are retried indefinitely.
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
@@ -10,7 +10,7 @@ import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { shardCount, shardOf } from '../fingerprint-index.ts'
 import type { FencedWriter } from './fenced-writer.ts'
 import * as sql from './outcome-statements.ts'

@@ -2,7 +2,7 @@
  * Prepares the app's database servers when a node starts. Before the node accepts a command, it claims the databases
  * for its home, and resolves the transactions that earlier starts left in doubt.
  */
-import { claimGidOf } from '../../databases/sql/database-claim.ts'
+import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
 import type { DecidingHome, HomeOptions } from '../contract.ts'

@@ -24,7 +24,7 @@ import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { DecidingHome, Home } from '../contract.ts'
 import { codeOf } from '../../testing/assertions.ts'
-import { claimGidOf } from '../../databases/sql/database-claim.ts'
+import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 
 /** Returns the ids that are visible in the SQLite file and on each server. */
 const idsIn = (dataDir: string, remotes: readonly RemoteDatabase[]): unknown[][] => [

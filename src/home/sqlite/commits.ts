@@ -4,7 +4,7 @@
  * files*.
  *
  *   begin    BEGIN IMMEDIATE on home and on the batch's secondary files, which record their changes.
- *   commit 1 Secondary files: update the file marker (file-marker.ts), and collect the changes.
+ *   commit 1 Secondary files: update the file marker (last-batch-marker.ts), and collect the changes.
  *          2 Home commits outcomes, commands, events, the collected changes (the redo)
  *            and its own file marker. This is the commit point.
  *          3 Secondary files commit without fsync. The redo in home makes their changes durable.
@@ -27,7 +27,7 @@ import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId } f
 import { homeClosedError } from '../batch-failures.ts'
 import { SqliteBatch } from './batch.ts'
 import { type AppFile, isDiskFull, internalSqlError } from './file.ts'
-import { type FileMarker, updateMarker } from './file-marker.ts'
+import { type FileMarker, updateMarker } from './last-batch-marker.ts'
 import type { Records } from './records/records.ts'
 import type { SecondaryFile } from './redo/secondary-file.ts'
 import { type SecondaryBatch, SecondaryFiles } from './redo/secondary-files.ts'

@@ -14,11 +14,11 @@ import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { type WalPages, SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { applyUserSchema, type Schema } from '../../databases/sqlite/user-schema.ts'
-import { DatabaseMethods } from '../../databases/sqlite/methods/methods.ts'
+import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { CheckedFile, FileOptions } from './integrity-check.ts'
 import { FileIdentity } from './file-identity.ts'
-import type { FileMarker } from './file-marker.ts'
+import type { FileMarker } from './last-batch-marker.ts'
 
 const cacheKiB = 64 * 1024
 /** How long to wait for another program's lock on the file before throwing 'sql-busy', in milliseconds. */
@@ -231,7 +231,7 @@ export class AppFile {
    * Runs before each transaction, and checkpoints the WAL if it has reached its size limit. Once all commits have been
    * copied to the main database file, this fact is recorded in Headrace's status row in that file (the file marker),
    * even if another process ran the checkpoint. The next commit may then overwrite the WAL from its beginning
-   * (file-marker.ts).
+   * (last-batch-marker.ts).
    */
   #checkpointIfDue(): void {
     const pages = this.#runCheckpoint('noop')

@@ -7,7 +7,7 @@ import { sqlite } from '../../databases/sqlite/database.ts'
 import { homeConformance } from '../test-support/conformance.ts'
 import type { HomeHarness } from '../test-support/harness.ts'
 import { openHome } from '../open.ts'
-import { openReaders } from '../readers.ts'
+import { openReaders } from '../open-query-readers.ts'
 
 const schema = `
   create table if not exists item (id text primary key not null, n bigint not null, note text);

@@ -21,7 +21,7 @@ import type {
 } from '../contract.ts'
 import { zeroIfClosed } from '../batch-failures.ts'
 import { Commits, type HomeFiles } from './commits.ts'
-import type { FileMarker } from './file-marker.ts'
+import type { FileMarker } from './last-batch-marker.ts'
 import type { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 

@@ -10,7 +10,7 @@ import { lockFile } from '../../connections/sqlite/file-lock.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
 import { inheritPermissions } from '../../std/os/private-files.ts'
-import { openImmutable } from './file-marker.ts'
+import { openImmutable } from './last-batch-marker.ts'
 
 /** The maximum wait for programs that hold home's lock in shared mode, in milliseconds. These programs read all WAL files of the app. */
 const readerWaitMsMax = 30_000

@@ -2,7 +2,7 @@
  * Opens home and the app's other SQLite files. All files are checked before anything is written, so a start that fails
  * these checks changes nothing. Then the node takes over home, and brings each other file up to date with home.
  *
- * The file marker of each other file (file-marker.ts) determines what happens:
+ * The file marker of each other file (last-batch-marker.ts) determines what happens:
  * - If the file belongs to this home and is not ahead of it, any missing redo is applied.
  * - If the file is older than the remaining redo, or has no marker although home lists it, the start is refused. The
  *   file is an old copy or a different file.
@@ -16,13 +16,13 @@ import { defaultHomeName, type HomeOptions } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { makeFolder } from '../../std/os/private-files.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
-import { refuseOtherQueue } from '../queue-binding.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
+import { refuseOtherQueue } from '../command-queue-check.ts'
 import { checkIntegrity, type FileOptions } from './integrity-check.ts'
 import { AppFile, internalSqlError } from './file.ts'
 import { type StartState, SqliteHome } from './home.ts'
 import { lockHomeAfterReaders } from './lock.ts'
-import { insertMarker, journalMarkers, journalTable, type FileMarker, updateMarker } from './file-marker.ts'
+import { insertMarker, journalMarkers, journalTable, type FileMarker, updateMarker } from './last-batch-marker.ts'
 import { SecondaryFile } from './redo/secondary-file.ts'
 import { writeClaim, writeLocations } from './database-locations.ts'
 import { Records } from './records/records.ts'

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { leaderFaults } from '../../../test/support/etcd-faults.ts'
 import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { isRetryable } from '../../std/async/retry.ts'
 import { type EtcdCluster, type Server, serverMissing, startEtcdCluster } from '../../dev-servers/test-support/servers.ts'
 import type { Lease } from '../lease.ts'

@@ -10,7 +10,7 @@
  * The key is stored as bytes. Under most collations, a text column would treat `a` and `A`, or `e` and `é`, as the same
  * key.
  */
-import { withScopedClient, mysqlMethods } from '../../connections/scoped-client.ts'
+import { withScopedClient, mysqlMethods } from '../../connections/transaction-scoped-client.ts'
 import { errno, errnoOf, isReadOnly, mayHaveCommitted } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { commitUnknownError, FencedError, type Fenceable } from '../contract.ts'

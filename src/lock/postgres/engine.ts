@@ -21,7 +21,7 @@ import {
   sharedLocationSql,
   type SchemaOptions,
   setUpSql,
-} from '../../connections/postgres/shared-tables.ts'
+} from '../../connections/postgres/queue-lock-schema.ts'
 import { stepsRefusedSqlState } from '../../connections/postgres/migration-steps.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
@@ -31,7 +31,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { CallBatcher, byHolder, byKey } from './call-batching.ts'
 import { lockStatements, lockTables, sharedLocks } from './sql.ts'

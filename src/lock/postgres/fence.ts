@@ -7,7 +7,7 @@
  * sees this transaction's writes.
  */
 import type { PoolClient } from 'pg'
-import { withScopedClient, postgresMethods } from '../../connections/scoped-client.ts'
+import { withScopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { isConnectionLost, isRefusedAsReadOnly, sqlState } from '../../connections/postgres/errors.ts'
 import { guardClientErrors, guardPoolErrors } from '../../connections/postgres/pool.ts'
 import { tableRefusedByPolicy } from '../../connections/postgres/row-security.ts'

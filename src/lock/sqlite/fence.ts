@@ -7,7 +7,7 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isThenable } from '../../std/async/thenable.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { FencedError, type Fenceable } from '../contract.ts'
 import { fenceTables } from '../../connections/user-tables/fence.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'

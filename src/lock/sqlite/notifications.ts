@@ -20,7 +20,7 @@ import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { inheritPermissions, makeFolderFor } from '../../std/os/private-files.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 
 /** A socket path must fit in 104 bytes (macOS; Linux has 108). */

@@ -5,7 +5,7 @@
 import { type Limits, limitTable } from '../../app/options.ts'
 import type { DeadLetter, HomeCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { isStall, type TimedBatch } from './grace-period.ts'
+import { isStall, type TimedBatch } from './stall-grace-period.ts'
 
 /** The minimum and maximum retry delay that is suggested to a refused caller, in milliseconds. */
 const retryAfterMinMs = 1_000

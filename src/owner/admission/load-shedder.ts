@@ -8,7 +8,7 @@
  *   normal   ──the queue is over capacity, and is no shorter overloadIntervalMs later──> shedding
  *   shedding ──no arrivals, or the queue is within capacity, for overloadIntervalMs────> normal
  *
- * No commands are shed while the loop catches up after a stall (see `grace-period.ts`).
+ * No commands are shed while the loop catches up after a stall (see `stall-grace-period.ts`).
  *
  * While shedding, the available slots are assigned to the tenants round-robin before each batch. In each round, every
  * tenant gets one more slot, for its command with the highest priority. So a tenant that uses less than its fair share
@@ -18,7 +18,7 @@
 import type { Priority } from '../../queue/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { GracePeriod } from './grace-period.ts'
+import { GracePeriod } from './stall-grace-period.ts'
 import type { CommandState } from '../command.ts'
 
 /** The queue must stay over capacity for this long to count as an overload, in milliseconds. This is the interval from RFC 8289. */

@@ -3,7 +3,7 @@
  * the message. Validation has no side effects: nothing is stored, counted or looked up here.
  */
 import { type AnyCommand, unknownCommand } from '../../app/command.ts'
-import { checkTenant } from '../../app/identify.ts'
+import { checkTenant } from '../../app/identify-caller.ts'
 import { keyOf } from '../../app/command-key.ts'
 import type { Limits } from '../../app/options.ts'
 import { validateCaller, validateCommandInput } from '../../app/validate.ts'

@@ -20,7 +20,7 @@ import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts
 import { AdmissionControl } from '../admission/admission-control.ts'
 import { type BatchResult, outcomesAwaitingVisibility } from '../batch/batch.ts'
 import { type BlockedKeyInfo, BlockedKeys, chooseParked, type DueKeys, type KeyState } from './blocked-keys.ts'
-import { type PendingReply, Callers } from './callers.ts'
+import { type PendingReply, Callers } from './waiting-callers.ts'
 import { type Command, CommandState, entryOf } from '../command.ts'
 import { LoadShedder, overloadError } from '../admission/load-shedder.ts'
 import { BulkQueue, isCommandSpecific } from '../admission/bulk-queue.ts'

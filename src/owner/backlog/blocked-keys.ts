@@ -9,7 +9,7 @@
  */
 import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, DeadLetter, Entry, ParkedPage } from '../../home/contract.ts'
-import { quotedCharactersMax } from '../../link/finding-contract.ts'
+import { quotedCharactersMax } from '../../link/doctor-report-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import type { RetryDecision } from '../failures/retry-policy.ts'

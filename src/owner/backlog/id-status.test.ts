@@ -13,7 +13,7 @@ import {
   temporaryFolder,
 } from '../../../test/support/apps.ts'
 import { accept, type App, command, defineApp } from '../../index.ts'
-import { openApp } from '../../cluster/open.ts'
+import { openApp } from '../../cluster/open-app.ts'
 import { sqliteQueue } from '../../queue/sqlite/engine.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

@@ -4,7 +4,7 @@
  *
  * Each page is one commit of home, so a command is always either a dead letter or parked, even if the owner or the
  * operator's process dies. Parked commands are applied in separate batches, which alternate with the batches of new
- * commands (owner/loop.ts). These rules keep a redrive from crowding out new commands:
+ * commands (owner/batch-loop.ts). These rules keep a redrive from crowding out new commands:
  *
  * - A page is no larger than one batch, and waits until the previous page has been applied.
  * - A page uses at most half of the capacity that is left under the backlog limits.
@@ -24,7 +24,7 @@ import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { IdStatus } from './id-status.ts'
-import type { Loop } from '../loop.ts'
+import type { Loop } from '../batch-loop.ts'
 import type { Backlog } from './backlog.ts'
 
 /**

@@ -26,7 +26,7 @@
  */
 import { violationOf } from '../../databases/failure-contract.ts'
 import type { Semaphore } from '../../std/async/semaphore.ts'
-import { isInstance } from '../../std/errors/thrown.ts'
+import { isInstance } from '../../std/errors/thrown-values.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { Command } from '../command.ts'
 import {
@@ -41,7 +41,7 @@ import {
 } from '../failures/retry-policy.ts'
 import { Outage, type OutageContext } from '../failures/outage.ts'
 import { reportRetry } from '../diagnostics.ts'
-import { isBatchedWithTables } from './segments.ts'
+import { isBatchedWithTables } from './split-into-segments.ts'
 import { UnattributedRejection } from './unhandled-rejections.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import { CommandsFailed, type Failure, HandlerFailed, type BatchInputs } from './attempt-state.ts'

@@ -7,7 +7,7 @@
  */
 import type { Limits } from '../../app/options.ts'
 import type { Home, HomeSpace } from '../../home/contract.ts'
-import { type Finding, finding } from '../../link/finding-contract.ts'
+import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 import type { LimitMetrics } from '../../link/health-contract.ts'
 import { type HomeKind, effectiveRetentionMs, outcomeCosts } from '../../models/storage.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'

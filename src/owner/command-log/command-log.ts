@@ -2,7 +2,7 @@
  * Reads the commands that other programs send through a log (Kafka or RocketMQ). HTTP commands do not go through the
  * log.
  *
- *   the log ──> intake.ts ──> backlog ──> batch: outcomes and read positions (lane-progress.ts)
+ *   the log ──> message-handler.ts ──> backlog ──> batch: outcomes and read positions (lane-progress.ts)
  *
  * Only the owner reads the log, and only a commit of home advances a read position, so two concurrent owners do no
  * harm. An unavailable log does not delay HTTP callers, and blocks only the very first start of the app.
@@ -23,7 +23,7 @@ import type { Command } from '../command.ts'
 import { IdLookups } from '../admission/id-lookups.ts'
 import type { QueueWatch } from '../command-queue/poison-messages.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import { LogIntake } from './intake.ts'
+import { LogIntake } from './message-handler.ts'
 import { LaneProgress, type LogRecord } from './lane-progress.ts'
 
 /** The longest time that startup waits for a log that the app has read before, and the longest time that `close` waits, in milliseconds. */

@@ -8,7 +8,7 @@ import { reasonCharactersMax } from '../../queue/contract.ts'
 import { utf8Of } from '../../std/json/encoding.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { bodyText } from '../../std/json/json-body.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { commandFromHeaders } from '../command-queue/message.ts'
 
 /** The maximum number of characters of the key, and of each header, that a dead event stores. */

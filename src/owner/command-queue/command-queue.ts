@@ -5,7 +5,7 @@
  *
  * Every command goes through the queue, so that commands from other programs keep their order relative to HTTP
  * commands. A command is accepted when the queue has stored it, and gets its position when it is delivered. Its message
- * is acknowledged when the commit that stores its outcome, or that parks the command, is on disk. `intake.ts` converts
+ * is acknowledged when the commit that stores its outcome, or that parks the command, is on disk. `message-handler.ts` converts
  * the delivered messages into commands.
  */
 import type { Definition } from '../../app/definition.ts'
@@ -21,17 +21,17 @@ import { publish } from '../../std/diagnostics.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import type { ValidatedCommand } from '../admission/validate.ts'
 import { IdLookups } from '../admission/id-lookups.ts'
 import { storageFaultOf } from '../health/health-metrics.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import { Intake } from './intake.ts'
+import { Intake } from './message-handler.ts'
 import { commandGroup, messageOf } from './message.ts'
 import { CommandPartition, type Delivery } from './partition.ts'
 import { PublishHealth } from './publish-health.ts'
-import { SharedPartition } from './shared-partition.ts'
+import { SharedPartition } from './keyless-command-router.ts'
 import { OwnershipCheck } from './ownership-check.ts'
 import { InFlightCommands } from './in-flight-commands.ts'
 import type { QueueWatch } from './poison-messages.ts'

@@ -15,7 +15,7 @@ import type { Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { hash53 } from '../../std/hash.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
-import type { Callers } from '../backlog/callers.ts'
+import type { Callers } from '../backlog/waiting-callers.ts'
 
 /** The maximum number of ids in one query to home. */
 const lookupIdsMax = 500

@@ -27,7 +27,7 @@ import { jsonDepth, jsonText } from '../../std/json/json-checks.ts'
 import { parseJson } from '../../std/json/json-input.ts'
 import { parseTraceparent } from '../../std/net/traceparent.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { scopedId } from '../outcome.ts'
 

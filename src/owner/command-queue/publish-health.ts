@@ -4,12 +4,12 @@
  * lasts.
  */
 import type { StorageFault } from '../../link/health-contract.ts'
-import type { AppendTarget } from '../../queue/producer/append-lane.ts'
+import type { AppendTarget } from '../../queue/producer/publish-batcher.ts'
 import type { QueueTopic } from '../../queue/contract.ts'
 import { HealthProbe } from '../../std/async/health-probe.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { ProbeBackoff } from '../health/probe-backoff.ts'
 import { storageFaultOf } from '../health/health-metrics.ts'
 import { commandGroup } from './message.ts'

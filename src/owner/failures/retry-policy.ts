@@ -17,7 +17,7 @@ import type { DeadLetter, Entry, Home, StoredOutcome } from '../../home/contract
 import { backoffMs } from '../../std/async/backoff.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { failedOutcome } from '../outcome.ts'
 import type { Command } from '../command.ts'
 

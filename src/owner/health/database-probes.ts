@@ -5,7 +5,7 @@
 import type { DatabaseHandle } from '../../databases/contract.ts'
 import { isOutOfConnections } from '../../databases/failure-contract.ts'
 import type { LockedResource, LockHolder, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { type ProbeResult, runProbe, type Finding, finding } from '../../link/finding-contract.ts'
+import { type ProbeResult, runProbe, type Finding, finding } from '../../link/doctor-report-contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import { formatElapsed } from '../../std/text/format.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'

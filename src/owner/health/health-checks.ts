@@ -7,19 +7,26 @@
 import type { AnyCommand } from '../../app/command.ts'
 import type { DatabaseHandle } from '../../databases/contract.ts'
 import type { BlockedCleanup, Home } from '../../home/contract.ts'
-import { type ProbeResult, type Finding, finding, quotedCharactersMax, asSentence } from '../../link/finding-contract.ts'
+import { type ProbeResult, type Finding, finding, quotedCharactersMax, asSentence } from '../../link/doctor-report-contract.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
-import { costFindings } from '../costs/findings.ts'
-import type { CostHistory } from '../costs/history.ts'
+import { costFindings } from '../costs/cost-diagnostics.ts'
+import type { CostHistory } from '../costs/recent-command-costs.ts'
 import { findLockHolders } from './database-probes.ts'
 import type { BlockedTopic } from '../../queue/outbox/relay.ts'
 import type { WriteHealth } from './write-health.ts'
-import { groupsOf, keyFindings, type DeadLetterSummary, deadLetterFindings, formatKeys, readDeadLetters } from './key-findings.ts'
+import {
+  groupsOf,
+  keyFindings,
+  type DeadLetterSummary,
+  deadLetterFindings,
+  formatKeys,
+  readDeadLetters,
+} from './blocked-key-diagnostics.ts'
 import type { CommandLog } from '../command-log/command-log.ts'
 import type { EventRelay } from '../command-queue/event-relay.ts'
 import type { CapacityMonitor } from '../capacity/monitor.ts'
 import type { LockBlockedKey, Stalls, BatchPhase, CurrentWork } from './stall-tracker.ts'
-import type { TenantCounts, RecentTenantCounts } from '../admission/tenant-counts.ts'
+import type { TenantCounts, RecentTenantCounts } from '../admission/tenant-command-counts.ts'
 import type { DetectedProblem } from './problem-log.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs'
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { collectEvents } from '../../../test/support/apps.ts'
-import { finding } from '../../link/finding-contract.ts'
+import { finding } from '../../link/doctor-report-contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Stalls } from './stall-tracker.ts'
 import { ProblemLog } from './problem-log.ts'

@@ -3,7 +3,7 @@
  * Problems are identified by the name of their check, and there are few checks. The log therefore gets at most two
  * lines per check in ten polls, however often a problem appears and disappears.
  */
-import type { Finding } from '../../link/finding-contract.ts'
+import type { Finding } from '../../link/doctor-report-contract.ts'
 import { SustainedFailure } from '../../std/async/health-probe.ts'
 import { hasSubscribers, publish } from '../../std/diagnostics.ts'
 import { formatElapsed } from '../../std/text/format.ts'

@@ -1,15 +1,15 @@
 /**
  * Applies a segment (a group of commands from one batch) whose commands declare `tables`. The commands run together if
- * possible (segment.ts), and otherwise one at a time under a savepoint (direct-access.ts). If a segment cannot be
+ * possible (speculative-executor.ts), and otherwise one at a time under a savepoint (unbatched-access.ts). If a segment cannot be
  * applied as a whole, its parts are returned to the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
 import type { Command } from '../command.ts'
-import { validateDecision } from '../batch/decision.ts'
+import { validateDecision } from '../batch/validate-handler-result.ts'
 import { decideRetry } from '../failures/retry-policy.ts'
 import { runInSavepoints } from '../batch/run-in-savepoints.ts'
-import { isBatchedWithTables, segmentsBy } from '../batch/segments.ts'
+import { isBatchedWithTables, segmentsBy } from '../batch/split-into-segments.ts'
 import { splitAtViolation } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
@@ -22,11 +22,11 @@ import {
   deferIfKeyWaits,
   submittedOf,
 } from '../batch/attempt-state.ts'
-import { runDirectly } from './direct-access.ts'
+import { runDirectly } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
-import { BoundTables } from './bound-tables.ts'
-import type { SpeculativeRun } from './speculative-run.ts'
-import { TableSegment } from './segment.ts'
+import { BoundTables } from './declared-table-registry.ts'
+import type { SpeculativeRun } from './speculative-handler-run.ts'
+import { TableSegment } from './speculative-executor.ts'
 
 export async function applyTables(attempt: AttemptState, candidates: readonly Command[]): Promise<void> {
   const { batch, violations, contention, schemas } = attempt

@@ -6,10 +6,10 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { TableAccess } from './table-access.ts'
-import { type Binding, type BoundTable, idOf } from './bound-tables.ts'
+import type { TableAccess } from './handler-run-base.ts'
+import { type Binding, type BoundTable, idOf } from './declared-table-registry.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
-import { shapeOf, type WriteMethod } from './writes.ts'
+import { shapeOf, type WriteMethod } from './row-writes.ts'
 
 /** The maximum number of rows that one `find` may match. */
 export const findRowsMax = 10_000

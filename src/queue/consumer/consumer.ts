@@ -13,12 +13,12 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { untilNextTickMs } from '../../std/async/aligned-timer.ts'
 import { Dispatcher } from './dispatcher.ts'
-import { engineBackoff } from './lease-calls.ts'
+import { engineBackoff } from './retrying-lease-client.ts'
 import { type ConsumerLimits, consumerLimitTable } from '../options.ts'
 import { PartitionConsumer } from './partition-consumer.ts'
 import type { BatchHandler, ConsumerCounts } from './partition-options.ts'
 import { PartitionAssignment } from './partition-assignment.ts'
-import { Stragglers } from './stragglers.ts'
+import { Stragglers } from './orphaned-handlers.ts'
 
 export interface ConsumptionStats extends Readonly<ConsumerCounts> {
   readonly paused: boolean

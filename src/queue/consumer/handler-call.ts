@@ -9,7 +9,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { withCancellation } from '../../std/async/timeout.ts'
 import type { MessageHeaders, QueueLease } from '../contract.ts'
-import type { LaneItem } from './key-lanes.ts'
+import type { LaneItem } from './per-key-queues.ts'
 import type { Delivery } from '../message.ts'
 import type { StatusWriter } from '../status/status-writer.ts'
 

@@ -1,7 +1,7 @@
 /** Classifies and reports the errors of the user's code, and converts them to the reasons that are stored with dead letters. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
-import { errorMessage, isInstance } from '../../std/errors/thrown.ts'
+import { errorMessage, isInstance } from '../../std/errors/thrown-values.ts'
 import { type DeathReason, reasonCharactersMax } from '../contract.ts'
 
 /** Throw this error from a handler if retrying the message cannot succeed. The message becomes a dead letter immediately. */

@@ -5,7 +5,7 @@ import type { QueueLease, QueueTopic } from '../contract.ts'
 import type { Dispatcher } from './dispatcher.ts'
 import type { Delivery } from '../message.ts'
 import type { ConsumerLimits } from '../options.ts'
-import type { Stragglers } from './stragglers.ts'
+import type { Stragglers } from './orphaned-handlers.ts'
 
 export type BatchHandler = (deliveries: readonly Delivery[]) => unknown
 

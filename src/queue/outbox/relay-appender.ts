@@ -10,7 +10,7 @@
  */
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import {
   type Appended,
   isCausedBy,

@@ -1,6 +1,6 @@
 /**
  * Manages a queue's connections to PostgreSQL: a pool for statements, and one session that listens for notifications on
- * behalf of all waiting callers (`watchers.ts`).
+ * behalf of all waiting callers (`notification-waiters.ts`).
  *
  * Invariant: every statement ends within `timeoutMs`. The only exception is an upgrade of the tables, which
  * `endUpgrade` can cancel.
@@ -9,20 +9,20 @@ import type { ClientConfig } from 'pg'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { completeEncoding, encodingOf, type ServerEncoding } from '../../connections/postgres/encoding.ts'
 import { sqlState } from '../../connections/postgres/errors.ts'
 import { noResult, type Result } from '../../connections/postgres/pipeline.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
-import { sharedLocationOf, sharedLocationSql, type SchemaOptions, setUpSql } from '../../connections/postgres/shared-tables.ts'
+import { sharedLocationOf, sharedLocationSql, type SchemaOptions, setUpSql } from '../../connections/postgres/queue-lock-schema.ts'
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
 import { queueClosed } from '../contract.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { leaseLostSqlState, queueTables, quoteIdentifier, sharedQueueTables } from './sql.ts'
 import { firstFormatVersion, queueSetUpLocks, setUpBlockedSqlState } from './upgrade.ts'
-import { Watchers } from './watchers.ts'
+import { Watchers } from './notification-waiters.ts'
 
 export interface QueueClientOptions {
   /** Returns the connection settings that the URL specifies. */

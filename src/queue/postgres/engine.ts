@@ -4,7 +4,7 @@
  * Messages are durable once their transaction has committed with `synchronous_commit=on`. The engine needs a dedicated
  * session for LISTEN, which does not work through a connection pooler in transaction mode.
  */
-import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/shared-tables.ts'
+import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/queue-lock-schema.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -30,7 +30,7 @@ import {
   topicUnknown,
   queueClosed,
 } from '../contract.ts'
-import { queueStatusFromRow } from '../job-identity.ts'
+import { queueStatusFromRow } from '../reused-message-ids.ts'
 import { purgeInSteps } from '../purge.ts'
 import { afterLatest } from '../schedules/schedule-contract.ts'
 import { QueueAppends } from './appends.ts'

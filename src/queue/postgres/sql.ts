@@ -17,10 +17,10 @@
  * A call with a lease that has ended raises SQLSTATE 'HR001'.
  */
 import { postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
-import { guardedScript, type SharedTables } from '../../connections/postgres/shared-tables.ts'
+import { guardedScript, type SharedTables } from '../../connections/postgres/queue-lock-schema.ts'
 import type { Tables } from '../../connections/migration-steps.ts'
 import { sharedPartition } from '../contract.ts'
-import { hasHeaderSql, jobHeader } from '../job-identity.ts'
+import { hasHeaderSql, jobHeader } from '../reused-message-ids.ts'
 import { lowestPartition as lowest } from '../partition.ts'
 import { operatorFunctions } from './operator-sql.ts'
 import { countRemovedSql, headOf, inPartition, nowMsSql, plannerSettings, unsequenced, withId } from './query-plans.ts'

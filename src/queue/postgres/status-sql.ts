@@ -1,5 +1,5 @@
 /** The database functions that store and read the status of messages (`../status/status.ts`). */
-import { hasHeaderSql, jobHeader } from '../job-identity.ts'
+import { hasHeaderSql, jobHeader } from '../reused-message-ids.ts'
 import { trackHeader } from '../partition.ts'
 import { cancelledRetentionMs, cancelledSql, donePrefix } from '../status/status-contract.ts'
 import { nowMsSql, plannerSettings, withId } from './query-plans.ts'

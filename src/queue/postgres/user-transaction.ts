@@ -12,7 +12,7 @@
  *   take both steps, so that no call overtakes an earlier call.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { fieldOf, textFieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf, textFieldOf } from '../../std/errors/thrown-values.ts'
 import { postgresError, sqlState } from '../../connections/postgres/errors.ts'
 
 type Row = Readonly<Record<string, unknown>>

@@ -1,7 +1,7 @@
 /**
  * Publishes the messages of one topic in order, with automatic batching and with limits on the messages in flight.
  *
- * A topic has a few parallel senders, called append lanes (`append-lane.ts`), each of which sends one batch at a time.
+ * A topic has a few parallel senders, called append lanes (`publish-batcher.ts`), each of which sends one batch at a time.
  * Each partition belongs to one lane. Messages that exceed the in-flight limits wait in a single backlog. When capacity
  * becomes free, as many messages as fit are admitted synchronously and in order. No waiter has to be woken, so no
  * wake-up can be lost, and no message overtakes another.
@@ -13,7 +13,7 @@ import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { AppendLane, type OnFull, type AppendTarget } from './append-lane.ts'
+import { AppendLane, type OnFull, type AppendTarget } from './publish-batcher.ts'
 import { fullRetryAfterMs, type NewMessage, queueClosed } from '../contract.ts'
 import type { QueueLimits } from '../options.ts'
 import { lowestPartition } from '../partition.ts'

@@ -5,7 +5,7 @@
 import { tlsFailure } from '../../connections/tls.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
-import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import type { ResolvedOptions, BrokerTarget } from './options.ts'
 
 /** Returns the broker's AMQP reply code from an amqplib error, or null if the error has no such code. */

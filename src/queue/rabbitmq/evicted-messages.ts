@@ -14,7 +14,7 @@
 import type { Channel, ConsumeMessage, Message } from 'amqplib'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { brokerCall, queueStateOf, withChannel } from './channel-calls.ts'
 import type { RabbitConnection } from './connection.ts'
 import { warnOfFull } from './errors.ts'

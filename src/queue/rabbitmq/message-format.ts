@@ -7,7 +7,7 @@
  * | header `headrace:key` | key; '' when absent |
  * | header `headrace:published-at`, or property `timestamp` | publishedAt |
  * | header `headrace:priority` | also a message header; selects the partition of a message without a key |
- * | headers `headrace:track`, `headrace:job` | also message headers (`queue/job-identity.ts`) |
+ * | headers `headrace:track`, `headrace:job` | also message headers (`queue/reused-message-ids.ts`) |
  * | header `headrace:available-at` | availableAt, if set |
  * | header `headrace:redriven` | redriven |
  * | headers `headrace:attempts`, `headrace:crashes` | attempts, crashes |
@@ -20,10 +20,10 @@
 import type { Message, Options } from 'amqplib'
 import { headerBytesMax, messageIdCharactersMax, messageKeyBytesMax, type NewMessage, type QueueMessage } from '../contract.ts'
 import { utf8Of } from '../../std/json/encoding.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { checkUtf8, parseJson } from '../../std/json/json-input.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
-import { jobHeader, jobOf, dedupeKey } from '../job-identity.ts'
+import { jobHeader, jobOf, dedupeKey } from '../reused-message-ids.ts'
 import { type Partitioning, partitionOfKey, partitionOfMessage, priorityHeader, trackHeader } from '../partition.ts'
 
 export type Properties = Options.Publish & { readonly messageId: string }

@@ -30,7 +30,7 @@
  */
 import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { partitionName, partitionsDiffer, type TopicOptions } from '../contract.ts'
 import { allPartitions } from '../partition.ts'
 import { brokerCall, withChannel } from './channel-calls.ts'

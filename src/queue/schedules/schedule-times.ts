@@ -4,7 +4,7 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { hash32 } from '../../std/hash.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 
 export interface ScheduleTimes {
   /** A positive hash that identifies the cron expression and the time zone. The hash is persisted, so its formula must never change. */

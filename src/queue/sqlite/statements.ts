@@ -5,9 +5,9 @@
  * messages of the topic (see `statements.test.ts`).
  */
 import type { StatementSyncInstance } from '@photostructure/sqlite'
-import { hasHeaderSql, jobHeader } from '../job-identity.ts'
+import { hasHeaderSql, jobHeader } from '../reused-message-ids.ts'
 import { trackHeader } from '../partition.ts'
-import { isRedrivableSql } from '../repeated-id.ts'
+import { isRedrivableSql } from '../duplicate-id-upgrade.ts'
 import { cancelledSql, donePrefix } from '../status/status-contract.ts'
 
 const fields = 'id, key, headers, body, published_at, available_at'

@@ -23,7 +23,7 @@ import {
   type TopicOptions,
   type Tries,
 } from '../contract.ts'
-import { jobOf, queueStatusFromRow } from '../job-identity.ts'
+import { jobOf, queueStatusFromRow } from '../reused-message-ids.ts'
 import { allPartitions } from '../partition.ts'
 import { purgeStepMessagesMax } from '../purge.ts'
 import { rangesOf } from '../ack-ranges.ts'

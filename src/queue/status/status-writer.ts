@@ -3,9 +3,9 @@
  * acknowledged or becomes a dead letter. So a crash between the two steps redelivers the message, but loses no result.
  */
 import { Coalescer } from '../../std/async/coalescer.ts'
-import { errorMessage } from '../../std/errors/thrown.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import type { DeathReason, Queued, QueueMessage, QueueTopic } from '../contract.ts'
-import { queuedIdentityOf } from '../job-identity.ts'
+import { queuedIdentityOf } from '../reused-message-ids.ts'
 import type { LeaseRenewal } from '../consumer/lease-renewal.ts'
 import { serializeBody } from '../message.ts'
 import { isTracked } from '../partition.ts'

@@ -1,6 +1,6 @@
 /** Runs background work that no caller awaits. The linter forbids `void promise`, so all such work goes through `detach`. */
 import { escapeForDisplay } from '../text/escape.ts'
-import { errorMessage, textFieldOf } from '../errors/thrown.ts'
+import { errorMessage, textFieldOf } from '../errors/thrown-values.ts'
 
 /** The code of the process warning for a failed background task. Tests and simulations fail if this warning is emitted. */
 export const defectCode = 'HEADRACE_DEFECT'

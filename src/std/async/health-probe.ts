@@ -10,7 +10,7 @@ import { detach } from './detach.ts'
 import { retry } from './retry.ts'
 import type { Lifetime } from './lifetime.ts'
 import { HeartbeatAge } from './heartbeat-age.ts'
-import { errorMessage } from '../errors/thrown.ts'
+import { errorMessage } from '../errors/thrown-values.ts'
 
 /**
  * How long a failure must last before it is reported. The value covers a stall of two seconds, plus the delay until the

@@ -1,6 +1,6 @@
 /** Defines `HeadraceError`, the class of all errors that Headrace reports. The error codes are listed in `error-table.ts`. */
 import { type ErrorCode, errorTable } from './error-table.ts'
-import { errorMessage, fieldOf, isInstance, textFieldOf } from './thrown.ts'
+import { errorMessage, fieldOf, isInstance, textFieldOf } from './thrown-values.ts'
 
 export interface ErrorOptions {
   /** Additional information for people and programs, as plain data. It never contains secrets. */

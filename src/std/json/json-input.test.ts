@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { repeatCount } from '../../../test/support/sample.ts'
 import { utf8Of } from './encoding.ts'
-import { errorMessage } from '../errors/thrown.ts'
+import { errorMessage } from '../errors/thrown-values.ts'
 import { findJsonSyntaxError } from './json-syntax-error.ts'
 import { decodeUtf8, parseJson } from './json-input.ts'
 

@@ -6,7 +6,7 @@
 import { isUtf8 } from 'node:buffer'
 import { signatureFault, utf8Fault } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
-import { errorMessage } from '../errors/thrown.ts'
+import { errorMessage } from '../errors/thrown-values.ts'
 import { findJsonSyntaxError } from './json-syntax-error.ts'
 
 export interface JsonSource {

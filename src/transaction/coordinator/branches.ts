@@ -16,7 +16,7 @@ import { failedBegins } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 import type { Branch, BranchStart } from '../../databases/participant-contract.ts'
-import type { Deployment } from './deployment.ts'
+import type { Deployment } from './deployment-databases.ts'
 
 export interface AbortVote {
   readonly participant: string

@@ -7,7 +7,7 @@ import { memory, type MemoryCall, type MemoryFault, MemoryParticipant, type Memo
 import { deferred } from '../../std/async/deferred.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
-import { parseGid } from './gid.ts'
+import { parseGid } from './global-transaction-id.ts'
 
 const open: Coordinator[] = []
 afterEach(async () => {

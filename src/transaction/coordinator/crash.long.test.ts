@@ -22,7 +22,7 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { sampled } from '../../../test/support/sample.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { type Deployment, openDeployment } from './deployment.ts'
+import { type Deployment, openDeployment } from './deployment-databases.ts'
 import { listDoubts } from './in-doubt.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')

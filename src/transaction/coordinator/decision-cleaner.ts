@@ -14,7 +14,7 @@ import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { CoordinatorLimits } from './options.ts'
-import type { Deployment } from './deployment.ts'
+import type { Deployment } from './deployment-databases.ts'
 
 export interface CleanupEntry {
   readonly gid: string

@@ -19,7 +19,7 @@ import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { openDeployment } from './deployment.ts'
+import { openDeployment } from './deployment-databases.ts'
 import { listDoubts } from './in-doubt.ts'
 import { skipSuffix, whyNoStrace } from '../../../test/crash/disk.ts'
 

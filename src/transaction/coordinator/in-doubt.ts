@@ -6,10 +6,10 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
-import { parseGid } from './gid.ts'
+import { parseGid } from './global-transaction-id.ts'
 import { verdictFromMarkers } from './markers.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
-import type { Deployment } from './deployment.ts'
+import type { Deployment } from './deployment-databases.ts'
 
 /**
  * The reason why a transaction is in doubt:

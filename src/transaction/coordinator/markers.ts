@@ -7,7 +7,7 @@
  * therefore proves the decision for all other branches.
  */
 import type { BranchEnd } from '../../databases/participant-contract.ts'
-import type { Deployment } from './deployment.ts'
+import type { Deployment } from './deployment-databases.ts'
 
 /**
  * Returns the decision that the commit markers prove, or null if they prove nothing. If the markers disagree, 'commit'

@@ -11,7 +11,7 @@ import type { TransactionClock } from '../clock.ts'
 import type { DecisionCleaner } from './decision-cleaner.ts'
 import type { CoordinatorLimits } from './options.ts'
 import { SemaphoresByName } from '../../std/async/semaphore.ts'
-import type { Deployment } from './deployment.ts'
+import type { Deployment } from './deployment-databases.ts'
 
 export interface PhaseTwoTask {
   readonly gid: string

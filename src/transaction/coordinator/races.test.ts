@@ -10,7 +10,7 @@ import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
-import { homeTag } from './gid.ts'
+import { homeTag } from './global-transaction-id.ts'
 
 const never = (): Promise<never> => new Promise(() => undefined)
 const code = (expected: string): unknown => expect.objectContaining({ code: expected })

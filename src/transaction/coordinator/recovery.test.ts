@@ -5,7 +5,7 @@ import { type MemoryCall, type MemoryFault, MemoryParticipant, MemoryStore } fro
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
 import { listDoubts, resolveDoubt, showDoubt } from './in-doubt.ts'
-import { openDeployment } from './deployment.ts'
+import { openDeployment } from './deployment-databases.ts'
 
 const names = ['a', 'b', 'c'] as const
 const open: Coordinator[] = []

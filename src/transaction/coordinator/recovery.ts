@@ -23,7 +23,7 @@
  * commit may still arrive, and must fail because a decision already exists. `isRetired` reports when such a commit can
  * no longer arrive.
  */
-import { Totals } from '../../std/collections/totals.ts'
+import { Totals } from '../../std/collections/named-sums.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
@@ -35,11 +35,11 @@ import { Wakeup } from '../../std/async/wakeup.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { PhaseTwoTask, PhaseTwo } from './phase-two.ts'
 import type { DecisionCleaner } from './decision-cleaner.ts'
-import { type GidParts, type GidSource, parseGid, retirementGid } from './gid.ts'
+import { type GidParts, type GidSource, parseGid, retirementGid } from './global-transaction-id.ts'
 import { readVerdictFromMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
-import type { Deployment } from './deployment.ts'
+import type { Deployment } from './deployment-databases.ts'
 
 export interface RecoveredBranch {
   readonly gid: string

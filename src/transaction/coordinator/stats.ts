@@ -3,7 +3,7 @@
  * individual databases.
  */
 import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success.ts'
-import type { Protocol } from './planner.ts'
+import type { Protocol } from './commit-protocol-planner.ts'
 
 export type AttemptEnd = 'committed' | 'aborted' | 'unknown'
 

@@ -4,7 +4,7 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, DecisionLog } from '../../databases/participant-contract.ts'
-import { parseGid, retirementGid } from './gid.ts'
+import { parseGid, retirementGid } from './global-transaction-id.ts'
 import type { PhaseTwo } from './phase-two.ts'
 
 /** The maximum number of results that are stored for `coordinator.ended(gid)`. */

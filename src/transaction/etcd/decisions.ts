@@ -31,8 +31,8 @@ import type { Decision, DecisionLog } from '../../databases/participant-contract
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage, fieldOf } from '../../std/errors/thrown.ts'
-import { parseGid } from '../coordinator/gid.ts'
+import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
+import { parseGid } from '../coordinator/global-transaction-id.ts'
 
 export type EtcdDecisionsOptions = EtcdConnectionOptions
 

@@ -5,7 +5,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { sampled } from '../../../test/support/sample.ts'
 import { memory } from '../../entries/memory.ts'
-import { fieldOf } from '../../std/errors/thrown.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { injectAtEveryStep, type CallResult, type Scenario, type Fault } from '../../../test/support/every-step.ts'
 import { type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 import { createCoordinator } from '../coordinator/coordinator.ts'

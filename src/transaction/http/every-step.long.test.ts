@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { onTestFinished, test } from 'vitest'
 import { sampled } from '../../../test/support/sample.ts'
 import { injectAtEveryStep, type Fault } from '../../../test/support/every-step.ts'
-import { settleAllOrThrow } from '../orchestrator/owned-run.ts'
+import { settleAllOrThrow } from '../orchestrator/run-executor.ts'
 import { createHttpClient } from './client.ts'
 
 const faults: Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']

@@ -11,7 +11,7 @@ import { injectAtEveryStep, type Scenario, type Fault } from '../../../test/supp
 import { defineSaga } from '../saga/saga.ts'
 import type { SagaLog } from './log-contract.ts'
 import { createOrchestrator } from './orchestrator.ts'
-import { participantSagaLog } from './participant-log.ts'
+import { participantSagaLog } from './sql-saga-log.ts'
 import { mysqlSagaSql, postgresSagaSql } from './tables.ts'
 
 interface Logs {

@@ -6,7 +6,7 @@
  * state, so any process can continue the run from the end of its journal.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage, fieldOf, isInstance } from '../../std/errors/thrown.ts'
+import { errorMessage, fieldOf, isInstance } from '../../std/errors/thrown-values.ts'
 
 /** The stored description of a failure in a run. */
 export interface RunError {

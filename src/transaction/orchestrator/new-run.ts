@@ -4,7 +4,7 @@ import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { newRunRow, type NewRun, runIdPattern, runTable } from './log-contract.ts'
-import { checkDeployment } from '../coordinator/gid.ts'
+import { checkDeployment } from '../coordinator/global-transaction-id.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
 import { orchestratorLimitTable } from './options.ts'
 

@@ -10,7 +10,7 @@
  *
  * Invariants:
  * - If a response from the log is lost, the log may have assigned a run to this process without the process knowing. A
- *   *sweep* (`run-claims.ts`) finds such runs and claims them again.
+ *   *sweep* (`run-claim-scheduler.ts`) finds such runs and claims them again.
  * - The numbers of executing runs, queued runs and waiting callers never exceed their limits.
  */
 import { type DiagnosticEvents, publish } from '../../std/diagnostics.ts'
@@ -25,11 +25,11 @@ import { Wakeup } from '../../std/async/wakeup.ts'
 import { withAbort } from '../../std/async/timeout.ts'
 import { CloseDeadline, processClock, type TransactionClock } from '../clock.ts'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
-import { isInstance } from '../../std/errors/thrown.ts'
+import { isInstance } from '../../std/errors/thrown-values.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { combineSignals } from '../combine-signals.ts'
 import { RunCountPublisher } from './run-count-publisher.ts'
-import { RunClaims } from './run-claims.ts'
+import { RunClaims } from './run-claim-scheduler.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
 import { redriveRun } from './inspect.ts'
 import { newRun } from './new-run.ts'
@@ -38,7 +38,7 @@ import type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun, Wa
 import { Ownership } from './ownership.ts'
 import { errorOf, namesOf, viewOf } from './run-view.ts'
 import { ParkRun, type RunError, runError, RunLeft, RunState } from './journal.ts'
-import { OwnedRun, type RunDependencies } from './owned-run.ts'
+import { OwnedRun, type RunDependencies } from './run-executor.ts'
 import { Waiters } from './waiters.ts'
 
 const listMax = 1_000

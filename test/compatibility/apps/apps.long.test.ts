@@ -12,7 +12,7 @@ import type { PostgresParticipant } from '../../../src/databases/postgres/partic
 import { insertHome, selectHomeUnlocked } from '../../../src/home/postgres/statements.ts'
 import { initialRotation } from '../../../src/home/postgres/table-rotation.ts'
 import { newFolder, rowsIn, tamper } from '../../../src/home/sqlite/test-support/homes.ts'
-import { homesIn } from '../../../src/home/sqlite/inspect.ts'
+import { homesIn } from '../../../src/home/sqlite/read-only-home.ts'
 import { serverMissing } from '../../../src/dev-servers/binaries.ts'
 import { headrace, onlyDocument, post, startNode } from '../../cli/headrace.ts'
 import { sampled } from '../../support/sample.ts'

@@ -8,7 +8,7 @@ import { postgres, postgresLocks, postgresQueue } from '../../../src/entries/pos
 import { sqliteQueue } from '../../../src/entries/sqlite.ts'
 import { createLocks } from '../../../src/lock/index.ts'
 import { createQueue, type Queue, type QueueEngine } from '../../../src/queue/index.ts'
-import { withQueues } from '../../../src/cli/queue/open.ts'
+import { withQueues } from '../../../src/cli/queue/open-topics.ts'
 import { needsUpgrade } from '../../../src/queue/sqlite/file.ts'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { runSql } from '../dumps.ts'

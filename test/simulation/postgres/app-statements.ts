@@ -1,6 +1,6 @@
 /**
  * Simulates the queries that Headrace sends when it connects and starts up. Also simulates the database methods of
- * src/databases/postgres/methods/methods.ts that the simulated app uses.
+ * src/databases/postgres/methods/database-methods.ts that the simulated app uses.
  */
 import { nonBlocking, commandTag, type Parser, registerParser, rowsOf, toInteger } from './statement.ts'
 import type { AppTable, Result, Session, Statement, Values } from './contract.ts'

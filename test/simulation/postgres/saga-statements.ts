@@ -118,7 +118,7 @@ const remove: Parser = (sql, { schema }) => {
 }
 
 /**
- * The following code simulates the SQL templates of src/transaction/orchestrator/participant-log.ts. Each template is
+ * The following code simulates the SQL templates of src/transaction/orchestrator/sql-saga-log.ts. Each template is
  * matched with its whitespace collapsed to one line.
  */
 const running = (session: Session): Row[] => session.all('saga_run').filter(({ status }) => status === 'running')

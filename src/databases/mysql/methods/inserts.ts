@@ -8,7 +8,7 @@
  */
 import { errnoOf } from '../../../connections/mysql/errors.ts'
 import { changedRows, matchedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
-import { errorMessage } from '../../../std/errors/thrown.ts'
+import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
 import type { Literals } from './updates.ts'
 import { asStored, type Column, keyConstant } from './columns.ts'

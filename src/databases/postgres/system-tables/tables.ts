@@ -2,7 +2,7 @@
 import { defaultSchema, type TableGroup, quoteIdentifier, schemasFor } from '../../../connections/postgres/schema.ts'
 import { postgresScript, raise, stepLocks } from '../../../connections/postgres/migration-steps.ts'
 import { sqlLiteral, type Tables, type VersionRecord } from '../../../connections/migration-steps.ts'
-import { claimGidOf, claimPrefix } from '../../sql/database-claim.ts'
+import { claimGidOf, claimPrefix } from '../../sql/ownership-claim-key.ts'
 import { systemTablesSql, tablePrivileges, versionInMeta, withAppSchema } from '../../sql/system-tables.ts'
 import { homeTablePrivileges, homeTablesSql, locatedOutcomesSql, backlogIndexesSql } from './home-tables.ts'
 import { transactionSettings } from '../session-settings.ts'

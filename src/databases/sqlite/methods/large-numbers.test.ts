@@ -2,8 +2,8 @@ import { readFileSync } from 'node:fs'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { captureWarnings } from '../../../../test/support/warnings.ts'
-import { writeHandle } from '../handle.ts'
-import { DatabaseMethods } from './methods.ts'
+import { writeHandle } from '../database-handles.ts'
+import { DatabaseMethods } from './database-methods.ts'
 
 const phone = 4915112345678
 let names = 0

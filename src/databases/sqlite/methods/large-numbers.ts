@@ -1,5 +1,5 @@
 /**
- * Backward compatibility for integers beyond 32 bits. The SQLite driver binds such numbers as doubles, so `methods.ts`
+ * Backward compatibility for integers beyond 32 bits. The SQLite driver binds such numbers as doubles, so `database-methods.ts`
  * converts them to integers. Earlier releases did not convert them, and programs and data from those releases must keep
  * working:
  *

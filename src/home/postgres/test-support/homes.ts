@@ -9,7 +9,7 @@ import { TcpProxy } from '../../../testing/tcp-proxy.ts'
 import type { Home, HomeOptions } from '../../contract.ts'
 import type { HomeStore } from '../../test-support/harness.ts'
 import { openHome } from '../../open.ts'
-import { openReaders } from '../../readers.ts'
+import { openReaders } from '../../open-query-readers.ts'
 
 const schema = `
   create table if not exists item (id text primary key not null, n bigint not null, note text);

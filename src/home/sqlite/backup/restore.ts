@@ -13,7 +13,7 @@ import { inheritPermissions, makeFolderForOwner } from '../../../std/os/private-
 import type { HomeCounts } from '../../contract.ts'
 import { finalizeCopies, copyError, sumsFile } from './backup.ts'
 import { lockHomeAfterReaders } from '../lock.ts'
-import { openImmutable, readMarker } from '../file-marker.ts'
+import { openImmutable, readMarker } from '../last-batch-marker.ts'
 import { readChunks, writeChunks } from './chunked-copy.ts'
 import { readLocations } from '../database-locations.ts'
 import { countBytes, type OnProgress } from './progress.ts'

@@ -11,7 +11,7 @@ import fc from 'fast-check'
 import { expect, onTestFinished, test } from 'vitest'
 import { repeatCount } from '../../../../test/support/sample.ts'
 import { newFolder } from '../test-support/homes.ts'
-import { openImmutable } from '../file-marker.ts'
+import { openImmutable } from '../last-batch-marker.ts'
 import { type Chunk, writeChunks } from './chunked-copy.ts'
 import { Snapshot } from './snapshot.ts'
 

@@ -12,7 +12,7 @@ import { Commands } from './commands.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { Events } from './events.ts'
 import type { AppFile } from '../file.ts'
-import type { FileMarker } from '../file-marker.ts'
+import type { FileMarker } from '../last-batch-marker.ts'
 import { Outcomes } from './outcomes.ts'
 import { RedoLog } from '../redo/redo-log.ts'
 

@@ -2,7 +2,7 @@
  * Records and restores SQLite's AUTOINCREMENT counters, which a changeset does not include. The redo of a batch lists
  * only the counters that the batch changed, and leaves all other counters unchanged.
  */
-import type { Prepare } from './stored-table.ts'
+import type { Prepare } from './replay-table-metadata.ts'
 
 export const counterTable = 'sqlite_sequence'
 

@@ -12,7 +12,7 @@
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { AppFile } from '../file.ts'
-import { literal, type Prepare, quoted, RowStash, storedTable } from './stored-table.ts'
+import { literal, type Prepare, quoted, RowStash, storedTable } from './replay-table-metadata.ts'
 
 interface Note {
   readonly name: string

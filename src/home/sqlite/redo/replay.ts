@@ -8,9 +8,9 @@
  * The caller must have disabled triggers, foreign keys and check constraints.
  */
 import { isUtf8 } from 'node:buffer'
-import { fieldOf } from '../../../std/errors/thrown.ts'
+import { fieldOf } from '../../../std/errors/thrown-values.ts'
 import type { TableChanges, Value, Values } from './changeset.ts'
-import { type Prepare, RowStash, storedTable } from './stored-table.ts'
+import { type Prepare, RowStash, storedTable } from './replay-table-metadata.ts'
 
 type Parameter = null | string | number | bigint | Uint8Array
 

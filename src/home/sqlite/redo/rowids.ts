@@ -6,7 +6,7 @@
  * batch, these rows are collected in one JSONB list of `[rowid, ...key]` per table.
  */
 import type { AppFile } from '../file.ts'
-import { type Prepare, RowStash, rowidNames, type StoredTable, storedTable } from './stored-table.ts'
+import { type Prepare, RowStash, rowidNames, type StoredTable, storedTable } from './replay-table-metadata.ts'
 
 export class RowidRecorder {
   readonly #file: AppFile

@@ -7,9 +7,9 @@ import { repeatCount } from '../../../../test/support/sample.ts'
 import { runSqliteSteps } from '../../../connections/sqlite/migration-steps.ts'
 import { AppFile } from '../file.ts'
 import { newFolder } from '../test-support/homes.ts'
-import { insertMarker } from '../file-marker.ts'
+import { insertMarker } from '../last-batch-marker.ts'
 import { SecondaryFile } from './secondary-file.ts'
-import { rowidNames } from './stored-table.ts'
+import { rowidNames } from './replay-table-metadata.ts'
 import { secondaryTables } from '../tables.ts'
 
 /** The statements of one command. A command that is rejected, or that has a failing statement, is rolled back. */

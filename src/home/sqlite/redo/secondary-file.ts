@@ -4,7 +4,7 @@
  * and the next start restores anything that a crash has lost.
  *
  * The redo must reproduce every change of a batch. A SQLite session records the rows, and rowids.ts and
- * autoincrement.ts add what a session does not record. Tables (replayable.ts) and rows (null-keys.ts) whose changes
+ * autoincrement.ts add what a session does not record. Tables (replayability-checks.ts) and rows (null-keys.ts) whose changes
  * cannot be recorded are refused.
  */
 import type { Session } from '@photostructure/sqlite'
@@ -14,12 +14,12 @@ import { insertsIn, readChangeset, withInserts } from './changeset.ts'
 import { type Counters, changedCounters, counterTable, readCounters, restoreCounters } from './autoincrement.ts'
 import type { AppFile } from '../file.ts'
 import { NullKeyGuard } from './null-keys.ts'
-import { updateMarker } from '../file-marker.ts'
+import { updateMarker } from '../last-batch-marker.ts'
 import type { Redo } from './redo-log.ts'
 import { replay } from './replay.ts'
-import { refuseAutomerge, refuseForeignIndexes, refuseUnreplayable, schemaChanged, statTables } from './replayable.ts'
+import { refuseAutomerge, refuseForeignIndexes, refuseUnreplayable, schemaChanged, statTables } from './replayability-checks.ts'
 import { RowidRecorder, restoreRowids } from './rowids.ts'
-import { type Prepare, quoted } from './stored-table.ts'
+import { type Prepare, quoted } from './replay-table-metadata.ts'
 
 /**
  * A changeset stores the rowids and AUTOINCREMENT counters as rows of this table, which does not exist in any file.

@@ -11,7 +11,7 @@
  * Like the stream, the index drops its oldest entries first.
  */
 import type { QueueMessage, Standing } from '../../contract.ts'
-import { queuedIdentityOf, dedupeKey } from '../../job-identity.ts'
+import { queuedIdentityOf, dedupeKey } from '../../reused-message-ids.ts'
 import { cancelledText, parseStatus } from '../../status/status-contract.ts'
 import { statusLogBytes } from '../topology.ts'
 

@@ -1,0 +1,133 @@
+/**
+ * Authentication of callers. The app lists the headers that identify a caller, and provides a function that checks
+ * these headers. A caller cannot set the resulting identity directly.
+ *
+ * The identity is stored with the command for as long as the command is stored, so it is still available if the command
+ * is applied later.
+ */
+import type { FastifyRequest } from 'fastify'
+import type { IdentityRule, Sender } from '../link/contract.ts'
+import { checkNames } from '../std/options/bounds.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
+import type { Rejected } from './command.ts'
+import type { Limits } from './options.ts'
+import { withUserCodeTimeout } from './user-code-timeout.ts'
+
+export interface CallerRequest {
+  /** The request headers that the app lists in `identify.headers`. Headers that the client did not send are absent. */
+  readonly headers: Readonly<Record<string, string | undefined>>
+  /**
+   * The Fastify request of your own server, on which your hooks may have stored a user. Only set if the app was passed
+   * to the plugin as an object.
+   */
+  readonly request?: FastifyRequest
+}
+
+export interface IdentifyOptions {
+  /** The names of the headers that identify the caller, such as 'authorization' or 'cookie'. No other headers are forwarded to the app. */
+  readonly headers: readonly string[]
+  /**
+   * Authenticates a request, and returns its `tenant` and `caller`.
+   *
+   * - `tenant` is the id of the user, or of an account that several users share. It has 1 to 128 visible ASCII
+   *   characters and no slash.
+   * - `caller` is plain data for the handlers, up to 4 KiB as JSON.
+   *
+   * Return null to refuse an unauthenticated request with 401. Return `reject('code')` to refuse an unauthorized caller
+   * with 403.
+   */
+  readonly check: (request: CallerRequest) => IdentifyResult | Promise<IdentifyResult>
+}
+
+type IdentifyResult = { readonly tenant: string; readonly caller?: unknown } | Rejected<string> | null
+
+const tenantPattern = /^[\x21-\x2e\x30-\x7e]{1,128}$/
+const callerBytesMax = 4 * 1024
+const headerPattern = /^[a-z0-9._-]{1,128}$/
+
+/** Throws 'tenant-invalid' unless the tenant has 1 to 128 visible ASCII characters and no slash. */
+export function checkTenant(tenant: string): void {
+  if (typeof tenant === 'string' && tenantPattern.test(tenant)) return
+  throw new HeadraceError(
+    'tenant-invalid',
+    `The tenant ${JSON.stringify(String(tenant).slice(0, 140))} is not valid: use 1 to 128 visible ASCII characters without a slash.`,
+  )
+}
+
+/**
+ * Serializes the caller data as JSON. Returns an empty string if there is no caller data. Throws 'parameter-invalid' if
+ * the data is not serializable or is too large.
+ */
+export function serializeCaller(caller: unknown): string {
+  if (caller === undefined || caller === null) return ''
+  const text = JSON.stringify(caller) as string | undefined
+  if (text !== undefined && Buffer.byteLength(text) <= callerBytesMax) return text
+  throw new HeadraceError(
+    'parameter-invalid',
+    text === undefined
+      ? `A caller must be plain data, not ${typeof caller}.`
+      : `The caller has ${Buffer.byteLength(text)} bytes as JSON; at most ${callerBytesMax} can be stored with each command.`,
+  )
+}
+
+/** Validates the `identify` option and converts its header names to lowercase. Throws 'option-unknown' or 'app-invalid'. */
+export function checkedIdentify(options: IdentifyOptions): IdentifyOptions {
+  checkNames('identify', options, ['headers', 'check'])
+  const { headers, check } = options
+  if (typeof check !== 'function')
+    throw new HeadraceError('app-invalid', 'identify has no check function. Add check({ headers }), which identifies the caller.')
+  if (!Array.isArray(headers)) throw new HeadraceError('app-invalid', "identify needs headers, such as ['authorization'].")
+  const names = headers.map((name) => String(name).toLowerCase())
+  const invalidName = names.find((name) => !headerPattern.test(name))
+  if (invalidName !== undefined)
+    throw new HeadraceError(
+      'app-invalid',
+      `The headers of identify include ${JSON.stringify(invalidName)}, which is not a valid header name.`,
+    )
+  return Object.freeze({ headers: Object.freeze(names), check })
+}
+
+/**
+ * Returns the authentication settings that the edges need: the headers to forward, and how long to cache an identity.
+ * Returns null if the app has no `identify`.
+ */
+export function identityRule({
+  identify,
+  options,
+}: {
+  readonly identify: IdentifyOptions | null
+  readonly options: Pick<Limits, 'identityMs'>
+}): IdentityRule | null {
+  return identify === null ? null : { headers: identify.headers, keepMs: options.identityMs }
+}
+
+/**
+ * Authenticates a request by calling the app's `check` function. Throws 'caller-unknown' or 'caller-refused' if `check`
+ * refuses the request. Throws 'identify-failed' if `check` throws, times out or returns an invalid value.
+ */
+export async function identifyCaller(
+  { check }: Pick<IdentifyOptions, 'check'>,
+  timeoutMs: number,
+  headers: CallerRequest['headers'],
+  request?: unknown,
+): Promise<Sender> {
+  let result: IdentifyResult
+  try {
+    result = await withUserCodeTimeout('check of identify', timeoutMs, () =>
+      check(request === undefined ? { headers } : { headers, request: request as FastifyRequest }),
+    )
+    if (result !== null && 'tenant' in result) {
+      checkTenant(result.tenant)
+      return { tenant: result.tenant, caller: serializeCaller(result.caller) }
+    }
+  } catch (cause) {
+    throw new HeadraceError('identify-failed', `The app's identify failed: ${errorMessage(cause)}`, {
+      cause,
+      retryAfterMs: 1_000,
+    })
+  }
+  if (result === null) throw new HeadraceError('caller-unknown')
+  if (result.accepted === false) throw new HeadraceError('caller-refused', result.detail, { details: { reason: result.code } })
+  throw new HeadraceError('identify-failed', 'The check function of identify must return { tenant, caller }, null, or reject(…).')
+}

@@ -1,0 +1,169 @@
+/**
+ * Opens an app in this process. If home is a local file, the process is the only owner. If home is on a database
+ * server, the process joins the nodes that share that home.
+ */
+import type { Definition } from '../app/definition.ts'
+import { limitTable } from '../app/options.ts'
+import type { OpenHome } from '../home/contract.ts'
+import type { LastBatchStore, NodeIdentity } from '../home/cluster-contract.ts'
+import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
+import { openReaders } from '../home/open-query-readers.ts'
+import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
+import type { LinkServerOptions } from '../link/server.ts'
+import { databasesOperation } from '../owner/health/database-probes.ts'
+import { Authenticator } from '../owner/authenticator.ts'
+import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
+import { Queries } from '../owner/queries/query-service.ts'
+import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
+import { publish } from '../std/diagnostics.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { CacheFreshness } from './cache-freshness.ts'
+import { NodeLink } from './node-link.ts'
+
+export interface OpenAppOptions
+  extends Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'previousOwner' | 'watch' | 'now'> {
+  readonly identify: Link['identify']
+  /** Called after home has been opened, so that the app's database files exist. */
+  readonly openLoader: () => Promise<QueryLoader>
+  readonly services: Pick<OpenOwnerOptions['services'], 'metrics' | 'openapi'>
+  /** Wraps the function that opens a file-based home, for example to retry while the file is in use, or to observe commits in tests. */
+  readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
+  readonly nodeIdentity: NodeIdentity
+  /**
+   * Stores the number of the last batch that this node knows of, across restarts of the owner process. Present only if
+   * that process can be restarted.
+   */
+  readonly lastBatchStore?: LastBatchStore
+  /** The version of Headrace. */
+  readonly version: string
+  /** Options for the server that accepts links from other nodes. */
+  readonly links?: Pick<LinkServerOptions, 'watch' | 'past'>
+}
+
+export interface RunningApp extends Link {
+  status(): Promise<OwnerStatus>
+  stop(): Promise<void>
+  /** Sends the buffered responses to other nodes. */
+  flush?(): void
+}
+
+/**
+ * An app's `outcomesMax` of at least this value is always honored, and never replaced by the current default. This
+ * value was the default of an earlier release, so a home may have recorded it even though its app never set the option.
+ */
+const alwaysHonoredOutcomesMin = 50_000_000
+
+/** Opens the app. Throws home's error if home cannot be opened. */
+export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
+  const { definition } = options
+  const { outcomesMax } = definition.options
+  const baseHomeOptions = homeOptions(options)
+  const home = await findHome(baseHomeOptions, {
+    named: definition.namesHome ?? true,
+    commands: [...definition.commands.keys()],
+    outcomesMax,
+  })
+  const isLegacyLimit = outcomesMax < alwaysHonoredOutcomesMin && firstOutcomesMax({ ...baseHomeOptions, home }) === outcomesMax
+  const app = await openOnHome({
+    ...options,
+    definition: { ...definition, home, options: isLegacyLimit ? withDefaultOutcomesMax(definition) : definition.options },
+  })
+  const { room: capacityNotice } = await app.describe()
+  if (capacityNotice !== undefined && options.previousOwner === null)
+    publish('headrace:notice', () => ({ app: definition.name, level: 'info', message: capacityNotice, details: { check: 'room' } }))
+  return app
+}
+
+/**
+ * Replaces `outcomesMax` with its default and logs a warning. In the first release, reaching `outcomesMax` deleted the
+ * oldest outcomes, whereas this release refuses new commands. An app that still has its value from the first release
+ * must not stop accepting commands because of it.
+ */
+function withDefaultOutcomesMax({ name: app, options }: Definition): Definition['options'] {
+  const outcomesMax = limitTable.outcomesMax.default
+  const message = `outcomesMax is ${options.outcomesMax}, a value from the release that deleted the oldest ids at this limit. Ids are no longer deleted early, so ${outcomesMax} applies instead. Remove the option, or set a different value. At that value, new commands are refused.`
+  publish('headrace:notice', () => ({ app, level: 'warn', message }))
+  return { ...options, outcomesMax }
+}
+
+async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
+  const {
+    definition,
+    identify,
+    openLoader: open,
+    wrapOpenHome,
+    nodeIdentity,
+    lastBatchStore,
+    version,
+    links = {},
+    services: baseServices,
+    ...ownerOptions
+  } = options
+  const openLoader = (): Promise<QueryLoader> => checkTables(options).then(open)
+  const services = { ...baseServices, databases: databasesOperation(definition.databases) }
+  const authenticator = new Authenticator(identify, definition.options.queriesMax)
+  const { nodeName = nodeIdentity.name, linkHost, linkPort } = definition.options
+  const home = await shareHome(homeOptions(options), { ...nodeIdentity, name: nodeName }, lastBatchStore)
+  if (home === null) {
+    const owner = await openOwner({
+      ...ownerOptions,
+      definition,
+      authenticator,
+      hasOtherNodes: false,
+      openHome: wrapOpenHome?.(openHome) ?? openHome,
+      openQueries: async () => new Queries(definition, await openLoader()),
+      services: { ...services, ...singleNodeOperations(nodeName, version) },
+    })
+    return owner
+  }
+  const freshness = new CacheFreshness(home)
+  const loader = await openLoader().catch(async (error: unknown) => {
+    await home.close()
+    throw error
+  })
+  const load: QueryLoader['load'] = (message, timeoutMs) => loader.load({ ...message, silences: home.timeoutCount }, timeoutMs)
+  const queries: Queries = new Queries(definition, { load }, () => freshness.refresh(queries))
+  return NodeLink.open({
+    ...ownerOptions,
+    definition,
+    authenticator,
+    services,
+    name: nodeName,
+    home,
+    queries,
+    freshness,
+    host: linkHost ?? home.host,
+    port: linkPort,
+    version,
+    links,
+  })
+}
+
+/**
+ * Checks the declared tables when a node starts, and throws 'table-invalid' on a mismatch. A restarted owner skips the
+ * check, so that only the commands that use an invalid table fail.
+ */
+async function checkTables({ definition, dataDir, previousOwner }: OpenAppOptions): Promise<void> {
+  if (previousOwner !== null || declaredTables(definition).length === 0) return
+  const readers = await openReaders({ dataDir, databases: definition.databases, statementTimeoutMs: definition.options.statementTimeoutMs })
+  try {
+    await checkDeclaredTables(definition, (name) => readers.database(name))
+  } finally {
+    await readers.close()
+  }
+}
+
+/** Implements the node operations for a file-based home, which always has exactly one node. */
+function singleNodeOperations(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
+  let urls: Pick<NodeStatus, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
+  const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })
+  return {
+    nodes: async () => [self()],
+    drain: async (node) => {
+      throw new HeadraceError(node === name ? 'node-alone' : 'node-unknown')
+    },
+    reached: async (url, operationsUrl, ownServer) => {
+      urls = { url, ...(operationsUrl === undefined ? {} : { operationsUrl }), ...(ownServer && { ownServer }) }
+    },
+  }
+}

@@ -1,0 +1,361 @@
+/**
+ * Implements the bulk database methods, such as `insertMany`, on one MySQL or MariaDB connection. A set of rows is sent
+ * as one statement, or as a few statements if it is too large for one.
+ */
+import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/database-method-calls.ts'
+import { positionsOf } from '../../sql/returning.ts'
+import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter } from '../../sql/validation.ts'
+import { keySignatureOf, quoted, type TableMetadata } from '../catalog/table-metadata.ts'
+import { MetadataCheck, type MetadataCheckOptions } from '../catalog/metadata-check.ts'
+import type { RunOptions, Connection } from '../../../connections/mysql/connection.ts'
+import { errno } from '../../../connections/mysql/errors.ts'
+import { type Change, changeShape, changeStatements, type Literals } from './updates.ts'
+import { areDistinct, type Column, keyConstant, isLossyFloat, keyLiteral, valueLiteral } from './columns.ts'
+import { restoreFloatPrecision, hasLossyFloats, shortestFloat } from './floats.ts'
+import { type Assignments, insert, insertIgnoringDuplicates, type StatementSender, type LiteralRows, upsert } from './inserts.ts'
+import { insertReturning, readByKey, type ReturningContext } from './returning.ts'
+import { statementOf } from './raw-sql.ts'
+import { changedRows, matchedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
+import type { Quote } from './values.ts'
+
+/** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
+const rowsPerStatementMax = 900
+/** The maximum size of the rows in one statement, in characters. The server's packet limit may lower it. */
+const statementCharactersMax = 4 * 1024 ** 2
+/**
+ * The bytes of the server's maximum packet that are reserved for the statement's text other than the rows. The rest is
+ * divided by three, because a character may take three bytes.
+ */
+const headBytesMax = 64 * 1024
+
+export interface DatabaseMethodsOptions extends MetadataCheckOptions {
+  readonly names: IdentifierQuoter
+  readonly quote: Quote
+  readonly mariadb: boolean
+  /** Called before sending a statement that may write. */
+  onWrite(): void
+}
+
+/** The alias of an extra column that is selected to detect duplicate rows. It is removed before the rows are returned. */
+const storedKeyColumn = 'headrace_key'
+
+/** Runs database methods on one connection, either for one transaction or for a single read. */
+export class DatabaseMethods {
+  readonly #options: DatabaseMethodsOptions
+  readonly #metadataCheck: MetadataCheck
+
+  constructor(options: DatabaseMethodsOptions) {
+    this.#options = options
+    this.#metadataCheck = new MetadataCheck(options)
+  }
+
+  /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
+  async run(call: MethodCall, connection: Connection, options: RunOptions): Promise<Row[] | number> {
+    try {
+      return await this.#run(call, connection, options)
+    } catch (error) {
+      // The statement may have failed because the table was altered and its cached metadata is stale.
+      const mayBeStaleMetadata = HeadraceError.is(error) && error.code === 'sql-failed' && error.details?.['errno'] !== errno.duplicateKey
+      if (mayBeStaleMetadata && call.method !== 'sql') this.#options.catalog.invalidate(call.table)
+      throw error
+    }
+  }
+
+  /**
+   * Makes the next statement on each table verify the table's definition again. Call it when the transaction may have
+   * released its table locks, because other sessions may then alter the tables.
+   */
+  invalidateChecks(): void {
+    this.#metadataCheck.invalidate()
+  }
+
+  async #run(call: MethodCall, connection: Connection, options: RunOptions): Promise<Row[] | number> {
+    const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)
+    switch (call.method) {
+      case 'sql':
+        return execution.sql(call)
+      case 'selectIn':
+        return execution.select(
+          call.table,
+          [call.column],
+          call.values.map((value) => [value]),
+          call.options,
+        )
+      case 'selectKeys':
+        return execution.select(
+          call.table,
+          Object.keys(call.rows[0] ?? {}),
+          call.rows.map((row) => Object.values(row)),
+          call.options,
+        )
+      case 'insertMany':
+        return execution.insertMany(call.table, call.rows, call.options)
+      case 'updateMany':
+        return execution.change('set', call.table, call.key, call.rows)
+      case 'addMany':
+        return execution.change('add', call.table, call.key, call.rows)
+      case 'upsertMany':
+        return execution.upsertMany(call.table, call.key, call.rows, call.options)
+      case 'deleteIn':
+        return execution.delete(
+          call.table,
+          [call.column],
+          call.values.map((value) => [value]),
+        )
+      case 'deleteKeys':
+        return execution.delete(
+          call.table,
+          Object.keys(call.rows[0] ?? {}),
+          call.rows.map((row) => Object.values(row)),
+        )
+    }
+  }
+}
+
+/** Executes a single call of a database method. */
+class MethodExecution implements StatementSender {
+  readonly #options: DatabaseMethodsOptions
+  readonly #metadataCheck: MetadataCheck
+  readonly #connection: Connection
+  readonly #run: RunOptions
+
+  constructor(options: DatabaseMethodsOptions, metadataCheck: MetadataCheck, connection: Connection, run: RunOptions) {
+    this.#options = options
+    this.#metadataCheck = metadataCheck
+    this.#connection = connection
+    this.#run = run
+  }
+
+  get countsFoundRows(): boolean {
+    return this.#connection.foundRows
+  }
+
+  async sql({ parts, values }: SqlCall): Promise<Row[]> {
+    const statement = statementOf(parts, values, this.#options.name, this.#options.quote, this.#connection.state.sqlMode)
+    if (statement.changedTable !== null) await this.#options.catalog.getWritable(statement.changedTable, [], this.#connection, this.#run)
+    if (!statement.isPlainRead) this.#options.onWrite()
+    const options = { ...this.#run, shape: statement.shape }
+    const rows = rowsOf((await this.#connection.run(statement.text, options))[0])
+    if (hasLossyFloats(rows) && statement.isRepeatable()) await restoreFloatPrecision(rows, this.#connection, statement.text, options)
+    return rows
+  }
+
+  /** Returns the rows whose `keyColumns` match one of the keys. */
+  async select(
+    name: string,
+    keyColumns: readonly string[],
+    keys: readonly (readonly SqlValue[])[],
+    options: InternalSelectOptions,
+  ): Promise<Row[]> {
+    const { names, catalog } = this.#options
+    const wanted = options.columns === undefined ? '*' : names.columns(options.columns)
+    const from = `from ${names.table(name)} where (${names.columns(keyColumns)}) in`
+    const table = await catalog.get(name, keyColumns, this.#connection, this.#run)
+    const columns = keyColumns.map((each) => catalog.columnOf(table, each))
+    const literals = this.#keyLiterals(columns, keys)
+    const lists = inListsOf(columns, literals)
+    // The same row can match two of the IN lists, if the lists contain different keys that the server treats as equal.
+    const mayRepeat = lists.length > 1 && !areDistinct(columns, literals)
+    const floats = lossyFloatsOf(table, options.columns)
+    // Select each FLOAT again as a double under the same name. If two result columns have the same name, the row object gets the
+    // later value.
+    const extraColumns = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`)
+    if (mayRepeat) extraColumns.push(`, concat_ws(',', ${columns.map(storedText).join(', ')}) as ${storedKeyColumn}`)
+    const rows: Row[] = []
+    const foundBy = new Map<SqlValue | undefined, string>()
+    const limit = options.limit === undefined ? '' : ` limit ${Math.trunc(options.limit)}`
+    for (const list of lists) {
+      const text = `select ${wanted}${extraColumns.join('')} ${from} (${list})${limit}${options.lock === true ? ' for update' : ''}`
+      const [result] = await this.send(table, [text], `select ${wanted} ${from}`)
+      for (const row of rowsOf(result) as Record<string, SqlValue>[]) {
+        for (const float of floats) if (typeof row[float] === 'number') row[float] = shortestFloat(row[float])
+        if (mayRepeat) {
+          const { [storedKeyColumn]: key, ...userColumns } = row
+          if (!foundBy.has(key)) foundBy.set(key, list)
+          if (foundBy.get(key) === list) rows.push(userColumns)
+        } else rows.push(row)
+      }
+    }
+    return rows
+  }
+
+  async delete(name: string, keyColumns: readonly string[], keys: readonly (readonly SqlValue[])[]): Promise<number> {
+    const { names, catalog } = this.#options
+    const head = `delete from ${names.table(name)} where ${keyColumns.length === 1 ? names.columns(keyColumns) : `(${names.columns(keyColumns)})`} in`
+    const table = await catalog.getWritable(name, keyColumns, this.#connection, this.#run)
+    const columns = keyColumns.map((each) => catalog.columnOf(table, each))
+    this.#options.onWrite()
+    let changed = 0
+    for (const list of inListsOf(columns, this.#keyLiterals(columns, keys)))
+      changed += changedRows((await this.send(table, [`${head} (${list})`], head))[0])
+    return changed
+  }
+
+  async insertMany(name: string, rows: readonly Row[], { onConflict, returning }: InternalInsertOptions): Promise<Row[] | number> {
+    const input = await this.#toLiteralRows(name, rows, [], returning)
+    const ignoresDuplicates = onConflict === 'ignore'
+    this.#options.onWrite()
+    if (returning === undefined) return ignoresDuplicates ? insertIgnoringDuplicates(this, input) : insert(this, input)
+    return insertReturning(this.#returningContext(input.table, returning), input, positionsOf(rows), ignoresDuplicates)
+  }
+
+  async upsertMany(name: string, key: readonly string[], rows: readonly Row[], options: InternalUpsertOptions): Promise<Row[] | number> {
+    const { names } = this.#options
+    const { add, returning } = options
+    const others = nonKeyColumns(key, Object.keys(rows[0] ?? {}), this.#options.name)
+    const input = await this.#toLiteralRows(name, rows, [], returning)
+    const { table, target } = input
+    if (!table.uniqueKeys.includes(keySignatureOf(key)) && table.engine !== null) {
+      throw new HeadraceError(
+        'sql-failed',
+        `The columns ${key.join(', ')} are not a unique key of the table '${name}' of MySQL '${this.#options.name}', so an upsert on these columns would insert every row again.`,
+      )
+    }
+    const changed = changedColumns(key, others, options, (each) => table.primaryKey.includes(each.toLowerCase()))
+    const changes: Assignments = (newValueOf) =>
+      changed.map((each) => {
+        const column = names.column(each)
+        return `${column} = ${add?.includes(each) ? `${target}.${column} + ` : ''}${newValueOf(column)}`
+      })
+    const keyColumns = new Map(key.map((each) => [quoted(each), this.#options.catalog.columnOf(table, each)]))
+    this.#options.onWrite()
+    if (returning === undefined) return upsert(this, input, keyColumns, changes)
+
+    // A key that contains null matches no existing row. Such a row is always new, so it is inserted and read back as in `insertMany`.
+    const partition = (hasNull: boolean): [LiteralRows, number[]] => {
+      const positions = positionsOf(rows).filter((position) => key.some((each) => rows[position - 1]?.[each] === null) === hasNull)
+      return [{ ...input, rows: positions.map((position) => input.rows[position - 1] as Literals) }, positions]
+    }
+    const [[keyed, keyedPositions], [keyless, keylessPositions]] = [partition(false), partition(true)]
+    const context = this.#returningContext(table, returning)
+    await upsert(this, keyed, keyColumns, changes)
+    const found = await readByKey(context, keyed, key, keyedPositions)
+    return keylessPositions.length === 0 ? found : [...found, ...(await insertReturning(context, keyless, keylessPositions, false))]
+  }
+
+  #returningContext(table: TableMetadata, columns: readonly string[]): ReturningContext {
+    const { name, mariadb, quote, catalog } = this.#options
+    return { name, mariadb, quote, sender: this, wanted: new Map(columns.map((each) => [each, catalog.columnOf(table, each)])) }
+  }
+
+  /** Implements `updateMany` and `addMany`. Returns the total number of matches, so a table row that two input rows match counts twice. */
+  async change(mode: Change['mode'], name: string, keyColumns: readonly string[], inputRows: readonly Row[]): Promise<number> {
+    const { catalog, mariadb } = this.#options
+    const others = nonKeyColumns(keyColumns, Object.keys(inputRows[0] ?? {}), this.#options.name)
+    const distinct = [...new Set(keyColumns)]
+    const { table, target, names, rows } = await this.#toLiteralRows(name, inputRows, distinct)
+    if (others.length === 0) return 0
+    const change: Change = { mode, target, names, mariadb, key: distinct.map((each) => catalog.columnOf(table, each)) }
+    this.#options.onWrite()
+    let found = 0
+    for (const chunk of this.chunks(rows)) {
+      const [updated, counted] = await this.send(table, changeStatements(change, chunk), changeShape(change))
+      found += this.#countMatches(table, matchedRows(updated), rowsOf(counted)[0])
+    }
+    return found
+  }
+
+  /**
+   * Returns the number of input rows that matched a table row in an update, including input rows that repeat a key.
+   * `count` comes from a query that runs after the update. That query sees the rows that the update `matched`, and also
+   * any rows that other sessions have inserted since. Throws 'sql-conflict' if there are such new rows.
+   */
+  #countMatches(table: TableMetadata, matched: number, count: Row | undefined): number {
+    const repeatCount = Number(count?.['again'] ?? 0)
+    if (repeatCount === 0) return matched
+    const reached = Number(count?.['reached'])
+    // For a view, the UPDATE and the count query may report different numbers of rows, because several rows of the view can map
+    // to one matched table row.
+    if (reached === matched || table.engine === null) return reached + repeatCount
+    const { name } = this.#options
+    throw new HeadraceError(
+      'sql-conflict',
+      `A row was inserted into the table '${table.name}' of MySQL '${name}' while its key was being updated. Try again.`,
+      {
+        details: { database: name, table: table.name },
+      },
+    )
+  }
+
+  /**
+   * Loads the table's metadata and formats the rows as SQL literals. All rows have the same columns, and the
+   * `keyColumns` that identify a row come first.
+   */
+  async #toLiteralRows(
+    name: string,
+    rows: readonly Row[],
+    keyColumns: readonly string[],
+    returning?: readonly string[],
+  ): Promise<LiteralRows> {
+    const { names, catalog, quote } = this.#options
+    const target = names.table(name)
+    const all = [...keyColumns, ...columnsOf(rows, name, this.#options.name).filter((each) => !keyColumns.includes(each))]
+    const quotedNames = all.map((each) => names.column(each))
+    const table = await catalog.getWritable(name, returning === undefined ? all : [...all, ...returning], this.#connection, this.#run)
+    const columns = all.map((each) => catalog.columnOf(table, each))
+    const literalsOf = (row: Row): Literals =>
+      all.map((each, position) => (position < keyColumns.length ? keyLiteral : valueLiteral)(columns[position] as Column, row[each], quote))
+    return { table, target, names: quotedNames, rows: rows.map(literalsOf) }
+  }
+
+  /** Formats keys as SQL literals. Removes duplicates, and keys that contain null, because null matches nothing. */
+  #keyLiterals(columns: readonly Column[], keys: readonly (readonly SqlValue[])[]): Literals[] {
+    const distinct = new Map<string, Literals>()
+    for (const key of keys) {
+      const literals = columns.map((column, position) => keyLiteral(column, key[position], this.#options.quote))
+      // Include a key value even if the column's cached type cannot hold it. The column may have been altered since its type was
+      // cached, and only running a statement detects that.
+      if (!key.includes(null)) distinct.set(literals.join(), literals)
+    }
+    return [...distinct.values()]
+  }
+
+  chunks(rows: readonly Literals[]): Literals[][] {
+    const charactersMax = Math.min(statementCharactersMax, Math.floor((this.#connection.state.packetBytesMax - headBytesMax) / 3))
+    const chunks: Literals[][] = []
+    let chunk: Literals[] = []
+    let characters = 0
+    for (const row of rows) {
+      const length = row.reduce((sum, value) => sum + value.length + 2, 4)
+      if (chunk.length > 0 && (chunk.length >= rowsPerStatementMax || characters + length > charactersMax)) {
+        chunks.push(chunk)
+        chunk = []
+        characters = 0
+      }
+      chunk.push(row)
+      characters += length
+    }
+    if (chunk.length > 0) chunks.push(chunk)
+    return chunks
+  }
+
+  send(table: TableMetadata, texts: readonly string[], shape: string): Promise<Result[]> {
+    return this.#metadataCheck.send(table, texts, this.#connection, { ...this.#run, shape })
+  }
+}
+
+/** Formats the keys as IN lists, each small enough for one statement. */
+function inListsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
+  // Leave out null keys if possible, because MySQL matches no TIME value in a list that contains a null.
+  const possible = keys.filter((key) => !key.includes('null'))
+  const texts = (possible.length > 0 ? possible : keys).map((key) => {
+    const text = columns.map((column, position) => keyConstant(column, key[position] as string)).join(', ')
+    return columns.length > 1 ? `(${text})` : text
+  })
+  const lists: string[] = []
+  for (let at = 0; at < texts.length; at += rowsPerStatementMax) lists.push(texts.slice(at, at + rowsPerStatementMax).join(', '))
+  return lists
+}
+
+/**
+ * Returns the requested FLOAT columns that the server prints with only six digits. They must be selected as doubles,
+ * which the server prints in full.
+ */
+function lossyFloatsOf({ columns, floatColumns }: TableMetadata, wanted: readonly string[] | undefined): readonly string[] {
+  return wanted === undefined ? floatColumns : wanted.filter((name) => isLossyFloat(columns.get(name.toLowerCase())))
+}
+
+/** Returns an SQL expression that encodes a column's stored value as a string. Different values produce different strings. */
+const storedText = ({ name, kind }: Column): string => `hex(cast(${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`

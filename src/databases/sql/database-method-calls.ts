@@ -1,0 +1,134 @@
+/**
+ * Represents an app's database calls as data. This file turns each call of a method in `databases/contract.ts` into a
+ * `MethodCall` object. Each engine's `database-methods.ts` then translates that object into SQL.
+ */
+import { templateOf } from './compiled-queries.ts'
+import { keyText } from './row-key-string.ts'
+import type { Template } from './list-parameters.ts'
+import { inInputOrder } from './returning.ts'
+import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from './database-method-options.ts'
+import type {
+  Database,
+  InsertOptions,
+  ReadDatabase,
+  ReturningOptions,
+  Row,
+  InternalSelectOptions,
+  SqlParameter,
+  SqlValue,
+  UpsertOptions,
+} from '../contract.ts'
+
+/**
+ * One call of a database method. `Rows` is the engine's representation of rows. For example, SQLite uses packed rows
+ * (`databases/sqlite/methods/packed-rows.ts`).
+ */
+export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
+
+export interface SqlCall extends Template<SqlParameter> {
+  readonly method: 'sql'
+}
+
+/**
+ * The options that an engine receives for an insert. If `returning` is set, the engine must return rows in the format
+ * that `returning.ts` describes.
+ */
+export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & SetsIdentity
+export type InternalUpsertOptions = UpsertOptions & Partial<ReturningOptions> & SetsIdentity
+
+/** If `setsIdentity` is true, the rows may provide a value for a PostgreSQL column that is `generated always as identity`. */
+type SetsIdentity = { readonly setsIdentity?: boolean }
+
+export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
+  | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }
+  | { readonly method: 'selectKeys'; readonly rows: Rows; readonly options: InternalSelectOptions }
+  | { readonly method: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
+  | { readonly method: 'deleteKeys'; readonly rows: Rows }
+  | { readonly method: 'insertMany'; readonly rows: Rows; readonly options: InternalInsertOptions }
+  | { readonly method: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
+  | { readonly method: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: InternalUpsertOptions }
+)
+
+/** Runs one database call. Resolves with the rows for a read, and with the number of changed rows for a write. */
+type RunCall = (call: MethodCall) => Promise<readonly Row[] | number>
+
+/** Creates a read-only database API that passes each call to `run`. */
+export function readerOf(run: RunCall): ReadDatabase {
+  return readMethodsOf(run, false)
+}
+
+/** Creates the read-write database API of a transaction, which passes each call to `run`. */
+export function databaseOf(run: RunCall): Database {
+  const write = (rows: readonly unknown[], call: MethodCall): Promise<number> =>
+    rows.length === 0 ? Promise.resolve(0) : (allowUnawaited(run(call)) as Promise<number>)
+  // This object is created for every batch. Its fields are copied explicitly, because an object spread with additional fields is
+  // slow on Node 20.
+  const { sql, run: runCompiled, selectIn } = readMethodsOf(run, true)
+  return {
+    sql,
+    run: runCompiled,
+    selectIn,
+    insertMany(table: string, rows: readonly Row[], options: InternalInsertOptions = {}) {
+      checkInsertOptions(options)
+      const call: MethodCall = { method: 'insertMany', table, rows, options }
+      return options.returning === undefined ? write(rows, call) : runReturning(run, call)
+    },
+    updateMany: (table, key, rows) => write(rows, { method: 'updateMany', table, key: listOf(key), rows }),
+    addMany: (table, key, rows) => write(rows, { method: 'addMany', table, key: listOf(key), rows }),
+    upsertMany(table: string, key: string | readonly string[], rows: readonly Row[], options: InternalUpsertOptions = {}) {
+      checkUpsertOptions(options)
+      const call: MethodCall = { method: 'upsertMany', table, key: listOf(key), rows, options }
+      return options.returning === undefined ? write(rows, call) : runReturning(run, call)
+    },
+    deleteIn: (table, column, values) =>
+      typeof column === 'string'
+        ? write(values, { method: 'deleteIn', table, column, values: values as readonly SqlValue[] })
+        : write(values, { method: 'deleteKeys', table, rows: keyRowsOf(column, values as readonly (readonly SqlValue[])[]) }),
+  }
+}
+
+function runReturning(run: RunCall, call: Extract<MethodCall, { rows: unknown }>): Promise<never> {
+  const count = call.rows.length
+  if (count === 0) return Promise.resolve([] as never)
+  return allowUnawaited(run(call).then((returnedRows) => inInputOrder(returnedRows as readonly Row[], count, call.table) as never))
+}
+
+function readMethodsOf(run: RunCall, lock: boolean): ReadDatabase {
+  return {
+    sql: (parts, ...values) => allowUnawaited(run({ method: 'sql', parts, values })) as Promise<never>,
+    run: (query) => allowUnawaited((async () => run({ method: 'sql', ...templateOf(query) }))()) as Promise<never>,
+    selectIn: (table, column, values, selectOptions = {}) => {
+      checkSelectOptions(selectOptions)
+      if (values.length === 0) return Promise.resolve([])
+      const options = { ...selectOptions, lock: selectOptions.lock ?? lock }
+      const call: MethodCall =
+        typeof column === 'string'
+          ? { method: 'selectIn', table, column, values: values as readonly SqlValue[], options }
+          : { method: 'selectKeys', table, rows: keyRowsOf(column, values as readonly (readonly SqlValue[])[]), options }
+      return allowUnawaited(run(call)) as Promise<never>
+    },
+  }
+}
+
+const listOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
+
+/**
+ * Prevents an unhandled rejection, which would terminate the process, if a handler does not await a database call. A
+ * failure of the call still fails the transaction.
+ */
+function allowUnawaited<T>(call: Promise<T>): Promise<T> {
+  call.catch(() => undefined)
+  return call
+}
+
+/**
+ * Returns true for a number outside of the safe integer range. An engine may receive different digits for such a number
+ * than for the bigint that equals it.
+ */
+const isInexact = (value: SqlValue): boolean => typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER
+
+/** Converts composite keys into rows that contain only the key columns, and removes duplicate keys. */
+function keyRowsOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
+  const distinct = new Map(keys.map((key) => [key.some(isInexact) ? key : keyText(key), key]))
+  return [...distinct.values()].map((key) => Object.fromEntries(columns.map((column, position) => [column, key[position] as SqlValue])))
+}

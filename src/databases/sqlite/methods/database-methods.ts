@@ -1,0 +1,484 @@
+/**
+ * Implements the bulk database methods on one SQLite connection. Each distinct statement is prepared once and cached.
+ *
+ * SQLite has no round trips to save, but executing a statement costs about as much as processing the row itself.
+ * Measured times per row, in microseconds:
+ * - Inserts: 1.9 one by one, 0.9 with 32 rows per statement, 1.4 with json_each.
+ * - Updates: 2.2 one by one, 2.3 with json_each.
+ * - Reads: 2.6 one by one, 2.0 with `in (?, …)`, 1.7 with json_each.
+ *
+ * Therefore inserts use 32 rows per statement, reads use json_each if JSON can represent the values exactly, and
+ * updates run one by one.
+ *
+ * A column's affinity and collation determine which values are the same key. For that reason, this file always compares
+ * a value with the column, and never with another value.
+ */
+import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
+import { isDate } from '../../../std/date.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { isStorable } from '../../../std/text/storable-text.ts'
+import { sqliteError } from '../../../connections/sqlite/errors.ts'
+import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/database-method-calls.ts'
+import { keyText } from '../../sql/row-key-string.ts'
+import { type ListExpansionOptions, expandLists } from '../../sql/list-parameters.ts'
+import { notReturnedError, positionsColumn } from '../../sql/returning.ts'
+import {
+  changedColumns,
+  nonKeyColumns,
+  IdentifierQuoter,
+  refuseSystemTables,
+  statementRefusedError,
+  valueRefusedError,
+} from '../../sql/validation.ts'
+import { allRows, type BindValue, isTooLarge, semicolons } from './read-all-rows.ts'
+import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
+import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
+import { type PackedRows, packRows } from './packed-rows.ts'
+import { predicatesOf, TableKeys } from '../catalog/table-keys.ts'
+
+/** A call of a database method, with its row arguments in the form of `PackedRows`. */
+export type PackedCall = MethodCall<PackedRows>
+
+/** The maximum number of cached prepared statements per connection. The least recently used statement is evicted first. */
+const statementsMax = 256
+/** The allowed sizes of a multi-row INSERT statement, in rows. Leftover rows that do not fill a statement use the next smaller size. */
+const insertSizes = [32, 8, 1]
+/** The maximum number of parameters in a multi-row INSERT, so a wide table gets fewer rows per statement. SQLite's own limit is 32,766. */
+const parametersMax = 4_096
+
+const refusedStatement =
+  /^(?:\s|--[^\n]*\n|\/\*[\s\S]*?\*\/|;)*(begin|commit|end|rollback|savepoint|release|attach|detach|pragma|vacuum|create|alter|drop|reindex|analyze)\b/i
+const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
+
+const listExpansion: ListExpansionOptions = { pads: true }
+
+export class DatabaseMethods {
+  readonly #name: string
+  readonly #names: IdentifierQuoter
+  readonly #database: DatabaseSyncInstance
+  readonly #statements = new Map<string, StatementSyncInstance>()
+  /**
+   * Caches which parameters of an app's statement are arithmetic operands. Only statements that have received an
+   * integer beyond 32 bits have an entry.
+   */
+  readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
+  readonly #legacyKeys: LegacyKeys
+  readonly #keys: TableKeys
+  readonly #readOnly: boolean
+
+  constructor(name: string, database: DatabaseSyncInstance, { readOnly = false } = {}) {
+    this.#name = name
+    this.#names = new IdentifierQuoter(name, { quote: '"', lengthMax: 128, hasSchemas: false })
+    this.#database = database
+    this.#readOnly = readOnly
+    const query = (text: string, values: PackedRows['values']): Row[] =>
+      this.#withStatement(text, (statement) =>
+        allRows(
+          database,
+          statement,
+          values.map((value) => toParameter(value, 'a key')),
+        ),
+      )
+    this.#legacyKeys = new LegacyKeys(name, this.#names, query)
+    this.#keys = new TableKeys(query)
+  }
+
+  /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
+  run(call: PackedCall): PackedRows | number {
+    switch (call.method) {
+      case 'sql':
+        return this.#sql(call)
+      case 'selectIn':
+        return this.#selectIn(call.table, call.column, call.values, call.options)
+      case 'selectKeys':
+        return this.#selectEach(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows), call.options)
+      case 'insertMany':
+        return this.#insertMany(call.table, this.#legacyKeys.forInsert(call.table, call.rows), call.options)
+      case 'updateMany':
+        return this.#changeMany(call.table, call.key, call.rows, (column) => `${column} = ?`)
+      case 'addMany':
+        return this.#changeMany(call.table, call.key, call.rows, (column) => `${column} = ${column} + ?`)
+      case 'upsertMany':
+        return this.#upsertMany(call.table, call.key, this.#legacyKeys.forInsert(call.table, call.rows), call.options)
+      case 'deleteIn':
+        return this.#delete(call.table, this.#keysIn(call.table, call.column, call.values))
+      case 'deleteKeys':
+        return this.#delete(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows))
+    }
+  }
+
+  #sql(call: SqlCall): PackedRows {
+    const { parts, values } = expandLists(call, listExpansion)
+    const text = values.some(hasTinyFraction) ? withTinyNumbers(parts, values) : parts.join('?')
+    const refused = refusedStatement.exec(text)?.[1]
+    if (refused !== undefined) throw statementRefusedError(refused, this.#name)
+    refuseSystemTables(text, this.#name)
+    if (!isOneStatement(text))
+      throw new HeadraceError(
+        'statement-refused',
+        `Only the first of several statements would run on '${this.#name}'. Pass one statement at a time to sql.`,
+      )
+    return this.#withStatement(text, (statement) =>
+      rowsOf(
+        this.#database,
+        statement,
+        values.map((value, index) =>
+          isLargeInteger(value) && this.#operandsOf(statement, parts)[index] ? value : toParameter(value, `parameter ${index + 1}`),
+        ),
+      ),
+    )
+  }
+
+  #operandsOf(statement: StatementSyncInstance, parts: readonly string[]): readonly boolean[] {
+    const operands = this.#operands.get(statement) ?? findArithmeticOperands(parts)
+    this.#operands.set(statement, operands)
+    return operands
+  }
+
+  /** Returns the distinct values that a database method must look up in one column. */
+  #keysIn(table: string, column: string, values: readonly SqlValue[]): PackedRows {
+    const columns = [column]
+    return this.#legacyKeys.forLookup(table, columns, { columns, values: [...new Set(values)], isUniform: true })
+  }
+
+  #selectIn(table: string, column: string, keyValues: readonly SqlValue[], options: InternalSelectOptions): PackedRows {
+    const keys = this.#keysIn(table, column, keyValues)
+    const { values } = keys
+    const head = `select ${this.#selectList(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
+    if (values.length === 1 && !hasTinyFraction(values[0]))
+      return this.#withStatement(`${head} = ?${limitOf(options)}`, (statement) =>
+        rowsOf(this.#database, statement, [toParameter(values[0], column)]),
+      )
+    const json = asJson(values, column)
+    if (json === null) return this.#selectEach(table, keys, options)
+    // The unary plus removes the affinity of the json_each values, so that SQLite applies the affinity of the compared column to them.
+    return this.#withStatement(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
+      rowsOf(this.#database, statement, [json]),
+    )
+  }
+
+  /**
+   * Selects rows with one query per key, without duplicates. Two keys match either the same rows or disjoint rows, so
+   * the first row that a key matches shows whether its rows are already in the result.
+   */
+  #selectEach(table: string, keys: PackedRows, options: InternalSelectOptions): PackedRows {
+    const by = keys.columns.map((column) => this.#names.column(column))
+    const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
+    const text = `select ${this.#selectList(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
+    return this.#withStatement(text, (statement) => {
+      const seen = new Set<unknown>()
+      const values: (SqlValue | undefined)[] = []
+      let columns: readonly string[] = []
+      let rowsLeft = options.limit ?? Number.POSITIVE_INFINITY
+      for (let start = 0; start < keys.values.length && rowsLeft > 0; start += by.length) {
+        const key = keys.values.slice(start, start + by.length)
+        const found = rowsOf(
+          this.#database,
+          key.some(hasTinyFraction) ? this.#prepared(withTinyNumbers(text.split('?'), key)) : statement,
+          keys.columns.map((column, position) => toParameter(key[position], column)),
+        )
+        const keyAt = found.columns.length - 1
+        if (keyAt < 0 || seen.has(found.values[keyAt])) continue
+        seen.add(found.values[keyAt])
+        columns = found.columns
+        rowsLeft -= found.values.length / columns.length
+        for (let at = 0; at < found.values.length; at++) if (at % columns.length !== keyAt) values.push(found.values[at])
+      }
+      return { columns: columns.slice(0, -1), values, isUniform: true }
+    })
+  }
+
+  #selectList({ columns }: InternalSelectOptions): string {
+    return columns === undefined ? '*' : this.#names.columns(columns)
+  }
+
+  #insertMany(table: string, rows: PackedRows, { onConflict, returning }: InternalInsertOptions): PackedRows | number {
+    const head = `insert into ${this.#names.table(table)} (${this.#names.columns(rows.columns)}) values `
+    const tail = onConflict === 'ignore' ? ' on conflict do nothing' : ''
+    return returning === undefined
+      ? this.#insertInChunks(head, rows, tail)
+      : this.#insertReturning(table, head, rows, tail, returning, onConflict ?? 'fail')
+  }
+
+  #changeMany(table: string, key: readonly string[], rows: PackedRows, assignment: (column: string) => string): number {
+    const others = nonKeyColumns(key, rows.columns, this.#name)
+    if (others.length === 0) return 0
+    const text = `update ${this.#names.table(table)} set ${others.map((column) => assignment(this.#names.column(column))).join(', ')} where ${key.map((column) => `${this.#names.column(column)} = ?`).join(' and ')}`
+    return this.#runForEachRow(text, [...others, ...key], this.#legacyKeys.forLookup(table, key, rows))
+  }
+
+  /**
+   * Upserts the rows in the given order. A row that conflicts with an earlier row of the same statement sees what the
+   * earlier row has written.
+   */
+  #upsertMany(table: string, key: readonly string[], rows: PackedRows, options: InternalUpsertOptions): PackedRows | number {
+    const { add, returning } = options
+    const keys = this.#keys.get(table)
+    const target = this.#names.table(table)
+    const isPrimary = (name: string): boolean => keys.primary.includes(name.toLowerCase())
+    const changes = changedColumns(key, nonKeyColumns(key, rows.columns, this.#name), options, isPrimary).map((name) => {
+      const column = this.#names.column(name)
+      return add?.includes(name) ? `${column} = ${target}.${column} + excluded.${column}` : `${column} = excluded.${column}`
+    })
+    const conflict = ` on conflict (${this.#names.columns(key)})`
+    // DO NOTHING does not return the conflicting row, so use an update that changes nothing.
+    if (returning !== undefined && changes.length === 0) changes.push(`"${key[0]}" = "${key[0]}"`)
+    const action = ` do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
+    const predicates = predicatesOf(keys, key)
+    const head = `insert into ${target} (${this.#names.columns(rows.columns)}) values `
+    const tail = predicates.length === 0 ? `${conflict}${action}` : predicates.map((where) => `${conflict} ${where}${action}`).join('')
+    if (returning === undefined) return this.#insertInChunks(head, rows, tail)
+    return this.#insertReturning(table, head, rows, tail, returning, 'update')
+  }
+
+  /**
+   * Inserts one row per statement, because RETURNING does not guarantee the order of its rows. If two input rows write
+   * the same table row, both get the values that the later write produced.
+   */
+  #insertReturning(
+    table: string,
+    head: string,
+    { columns, values, isUniform }: PackedRows,
+    tail: string,
+    returning: readonly string[],
+    onConflict: 'fail' | 'ignore' | 'update',
+  ): PackedRows {
+    const { identity, hasTriggers } = this.#keys.get(table)
+    const wanted = [...new Set(returning)]
+    const selected = [...wanted.map((column) => this.#names.column(column)), ...identity]
+      .map((column, position) => `${column} as c${position}`)
+      .join(', ')
+    const parts = [`${head}(`, ...columns.slice(1).map(() => ', '), `)${tail} returning ${selected}`]
+    const text = parts.join('?')
+    if (!isUniform || columns.length === 0) throw this.#mismatchedColumnsError(text)
+    const written = new Map<unknown, { row: SqlValue[]; places: number[] }>()
+    for (let start = 0, position = 1; start < values.length; start += columns.length, position++) {
+      const rowValues = values.slice(start, start + columns.length)
+      const parameters = columns.map((column, index) => toParameter(rowValues[index], column))
+      const row = this.#withStatement(rowValues.some(hasTinyFraction) ? withTinyNumbers(parts, rowValues) : text, (statement) =>
+        singleRow(statement, parameters),
+      )
+      if (row === null && onConflict !== 'ignore') throw notReturnedError(position, table)
+      if (row === null) continue
+      const same = onConflict === 'update' ? keyText(row.slice(wanted.length)) : position
+      const positions = written.get(same)?.places ?? []
+      positions.push(position)
+      written.set(same, { row, places: positions })
+    }
+    // RETURNING does not see what AFTER triggers write, so read the rows again. In SQLite, only an AFTER trigger can set a column
+    // of the written row.
+    if (hasTriggers && identity.length > 0) {
+      const rereadSql = `select ${selected} from ${this.#names.table(table)} where ${identity.map((column) => `${column} = ?`).join(' and ')}`
+      for (const each of written.values()) {
+        const key = each.row.slice(wanted.length).map((value) => toParameter(value, 'a key'))
+        each.row = this.#withStatement(rereadSql, (statement) => singleRow(statement, key)) ?? each.row
+      }
+    }
+    const returnedValues = [...written.values()].flatMap(({ row, places: positions }) => [...row.slice(0, wanted.length), positions.join()])
+    return { columns: [...wanted, positionsColumn], values: returnedValues, isUniform }
+  }
+
+  #insertInChunks(head: string, rows: PackedRows, tail: string): number {
+    const { columns, values } = rows
+    const one = `(${columns.map(() => '?').join(', ')})`
+    const textOf = (count: number): string => `${head}${Array(count).fill(one).join(', ')}${tail}`
+    if (!rows.isUniform) throw this.#mismatchedColumnsError(textOf(1))
+    if (values.some(hasTinyFraction)) return this.#runForEachRow(textOf(1), columns, rows)
+    let changed = 0
+    let next = 0
+    for (const count of insertSizes) {
+      const size = count * columns.length
+      if (values.length - next < size || (count > 1 && size > parametersMax)) continue
+      this.#withStatement(textOf(count), (statement) => {
+        for (; values.length - next >= size; next += size) {
+          const parameters: BindValue[] = []
+          for (let index = 0; index < size; index++)
+            parameters.push(toParameter(values[next + index], columns[index % columns.length] as string))
+          changed += Number(statement.run(...parameters).changes)
+        }
+      })
+    }
+    return changed
+  }
+
+  /** Runs the statement once per row, and binds the row's values in the order of `columns`. */
+  #runForEachRow(text: string, columns: readonly string[], { columns: inputColumns, values, isUniform }: PackedRows): number {
+    if (!isUniform) throw this.#mismatchedColumnsError(text)
+    const positions = columns.map((column) => inputColumns.indexOf(column))
+    const hasTiny = values.some(hasTinyFraction)
+    return this.#withStatement(text, (statement) => {
+      let changed = 0
+      const parameters: BindValue[] = []
+      for (let start = 0; start < values.length; start += inputColumns.length) {
+        for (let index = 0; index < positions.length; index++)
+          parameters[index] = toParameter(values[start + (positions[index] as number)], columns[index] as string)
+        const rowStatement = hasTiny
+          ? this.#prepared(
+              withTinyNumbers(
+                text.split('?'),
+                positions.map((position) => values[start + position]),
+              ),
+            )
+          : statement
+        changed += Number(rowStatement.run(...parameters).changes)
+      }
+      return changed
+    })
+  }
+
+  #delete(table: string, keys: PackedRows): number {
+    const where = keys.columns.map((column) => `${this.#names.column(column)} = ?`).join(' and ')
+    return this.#runForEachRow(`delete from ${this.#names.table(table)} where ${where}`, keys.columns, keys)
+  }
+
+  #withStatement<T>(text: string, use: (statement: StatementSyncInstance) => T): T {
+    try {
+      return use(this.#prepared(text))
+    } catch (error) {
+      const mapped = sqliteError(this.#name, error, text)
+      if (this.#readOnly && mapped.code === 'data-unreadable')
+        throw new HeadraceError('statement-refused', `A query may only read, but this statement writes to '${this.#name}': ${text}`, {
+          cause: error,
+        })
+      throw mapped.code === 'disk-full' && canGrow(this.#database) ? asStatementFailure(mapped) : mapped
+    }
+  }
+
+  #prepared(text: string): StatementSyncInstance {
+    const cached = this.#statements.get(text)
+    if (cached !== undefined) {
+      this.#statements.delete(text)
+      this.#statements.set(text, cached)
+      return cached
+    }
+    const statement = this.#database.prepare(text)
+    this.#statements.set(text, statement)
+    if (this.#statements.size > statementsMax) {
+      const [oldest] = this.#statements.keys()
+      if (oldest !== undefined) this.#statements.delete(oldest)
+    }
+    return statement
+  }
+
+  #mismatchedColumnsError(text: string): HeadraceError {
+    return new HeadraceError('sql-failed', `The rows given to '${this.#name}' do not all have the same columns: ${text}`)
+  }
+}
+
+const limitOf = ({ limit }: InternalSelectOptions): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)
+
+/** Returns true if the text contains at most one statement. SQLite would run only the first statement, and silently ignore the rest. */
+function isOneStatement(text: string): boolean {
+  if (!text.includes(';')) return true
+  for (const match of text.matchAll(semicolons)) {
+    if (match[0] === ';') return onlyComments.test(text.slice(match.index))
+  }
+  return true
+}
+
+/**
+ * Converts a value to a parameter for the driver. Throws for a value that the driver would silently change: the driver
+ * truncates a string at a zero character, and binds NaN as null.
+ */
+function toParameter(value: SqlValue | undefined, column: string): BindValue {
+  switch (typeof value) {
+    case 'string':
+      if (!isStorable(value))
+        throw new HeadraceError(
+          'sql-failed',
+          `The string for '${column}' has a zero character or half a surrogate pair, which SQLite cannot store.`,
+        )
+      return value
+    case 'number':
+      if (value === (value | 0)) return value
+      // The driver binds numbers beyond 32 bits as doubles. A text column would then store '4915112345678.0', and a sum beyond
+      // 2^53 would be rounded.
+      if (Number.isSafeInteger(value)) return BigInt(value)
+      if (Number.isNaN(value)) throw valueRefusedError(value, column)
+      return hasTinyFraction(value) ? value.toExponential(18) : value
+    case 'bigint':
+      return value
+    case 'boolean':
+      return value ? 1 : 0
+    default:
+      if (value === null || value instanceof Uint8Array) return value
+      if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString()
+      throw valueRefusedError(value, column)
+  }
+}
+
+/**
+ * Detects a number that is very slightly greater than 0 or -1, for which the driver would bind 0. Such a number is
+ * bound as text, and the SQL statement converts it back to a number.
+ */
+const hasTinyFraction = (value: SqlValue | undefined): boolean =>
+  typeof value === 'number' && !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON
+
+const withTinyNumbers = (parts: readonly string[], values: PackedRows['values']): string =>
+  parts.reduce((text, part, index) => `${text}${hasTinyFraction(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
+
+function isSafe(value: bigint): boolean {
+  return value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
+}
+
+/**
+ * Returns the values as a JSON array, or null if JSON cannot represent them exactly. That is the case for bytes, and
+ * for doubles, whose digits would be rounded.
+ */
+function asJson(values: PackedRows['values'], column: string): string | null {
+  const plain: BindValue[] = []
+  for (const each of values) {
+    if (hasTinyFraction(each)) return null
+    const value = Number.isSafeInteger(each) ? (each as number) : toParameter(each, column)
+    if (typeof value === 'string' || Number.isSafeInteger(value)) plain.push(value)
+    else if (typeof value === 'bigint' && isSafe(value)) plain.push(Number(value))
+    else return null
+  }
+  return JSON.stringify(plain)
+}
+
+const narrowInteger = <Value>(value: Value): Value | number => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)
+
+/**
+ * Runs a statement that returns at most one row, and returns that row's values or null. Uses the driver's `get`,
+ * because its errors have a result code and the errors of `all` do not.
+ */
+function singleRow(statement: StatementSyncInstance, parameters: readonly BindValue[]): SqlValue[] | null {
+  statement.setReadBigInts(true)
+  try {
+    const row = statement.get(...parameters) as Row | undefined
+    return row === undefined ? null : Object.values(row).map(narrowInteger)
+  } finally {
+    statement.setReadBigInts(false)
+  }
+}
+
+/**
+ * Returns the rows of a statement, with integers beyond 2^53 as bigint. The driver throws on such integers unless
+ * bigint mode is on, so a read that encounters one is repeated in bigint mode. A statement that may change rows must
+ * not be repeated, so it uses bigint mode from the start.
+ */
+function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): PackedRows {
+  const readsOnly = /^\s*(select|values)\b/i.test(statement.sourceSQL)
+  if (readsOnly) {
+    try {
+      return packRows(allRows(database, statement, parameters))
+    } catch (error) {
+      if (!isTooLarge(error)) throw error
+    }
+  }
+  statement.setReadBigInts(true)
+  try {
+    // Use the driver's `run` if the statement returns no columns. Unlike the errors of `all`, its errors have a result code, even
+    // if the error aborts the transaction.
+    if (statement.columns().length === 0) {
+      statement.run(...parameters)
+      return packRows([])
+    }
+    const { columns, values } = packRows(allRows(database, statement, parameters))
+    return { columns, values: values.map(narrowInteger), isUniform: true }
+  } finally {
+    statement.setReadBigInts(false)
+  }
+}

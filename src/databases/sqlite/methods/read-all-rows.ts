@@ -1,0 +1,59 @@
+/**
+ * Reads all rows of a statement, and reports a failure with SQLite's result code.
+ *
+ * The driver's `all` method throws errors without a code. The error message is not a reliable substitute: a trigger can
+ * raise any message, and a virtual table reports an inconsistent index with the same message as a corrupt file.
+ */
+import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import { corruptVirtualTable, malformedMessage } from '../../../connections/sqlite/errors.ts'
+import { errorMessage } from '../../../std/errors/thrown-values.ts'
+import type { Row } from '../../contract.ts'
+
+export type BindValue = string | number | bigint | null | Uint8Array
+
+/** Matches a semicolon that ends a statement. It also matches quoted text and comments, so that semicolons inside them are skipped. */
+export const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
+
+/**
+ * Returns all rows of a statement. If the statement fails, it is run again with a driver method whose errors have a
+ * result code. Repeating a write is safe only inside a transaction, where the caller rolls back everything that a
+ * failed statement has written.
+ *
+ * Only a result code counts as proof that the file is corrupt. If the second run yields no code, only the statement
+ * fails. This cannot cause a corrupt page to be overwritten, because SQLite refuses all further writes in a transaction
+ * that has encountered a corrupt page.
+ */
+export function allRows(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
+  try {
+    return statement.all(...parameters) as Row[]
+  } catch (error) {
+    const mayRepeatWrite = database.isTransaction
+    const isMalformed = errorMessage(error) === malformedMessage
+    if (!(mayRepeatWrite || isMalformed) || isTooLarge(error)) throw error
+    const retryStatement = wrapAsSingleStep(database, statement) ?? (mayRepeatWrite ? statement : null)
+    try {
+      retryStatement?.run(...parameters)
+    } catch (codedError) {
+      if (errorMessage(codedError) === errorMessage(error) || (mayRepeatWrite && !database.isTransaction)) throw codedError
+    }
+    throw isMalformed ? Object.assign(error as Error, { sqliteExtendedCode: corruptVirtualTable }) : error
+  }
+}
+
+/** Returns true if the driver failed because a result contains an integer beyond 2^53. */
+export const isTooLarge = (error: unknown): boolean => errorMessage(error).includes('too large to be represented')
+
+/**
+ * Wraps a read in a statement that evaluates all of its rows in one step, because the driver's `run` stops at the first
+ * row. Returns null if the statement cannot be wrapped, as is the case for a write. A write needs no wrapper, because
+ * it makes all of its changes before it returns the first row.
+ */
+function wrapAsSingleStep(database: DatabaseSyncInstance, statement: StatementSyncInstance): StatementSyncInstance | null {
+  const read = statement.sourceSQL.replace(semicolons, (found) => (found === ';' ? ' ' : found))
+  try {
+    // The line break and the empty comment terminate any SQL comment that is still open at the end of the wrapped statement.
+    return database.prepare(`with headrace_rows as materialized (${read}\n/**/) select count(*) from headrace_rows`)
+  } catch {
+    return null
+  }
+}

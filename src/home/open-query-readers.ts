@@ -1,0 +1,43 @@
+/** Opens the read-only connections that queries use to read an app's databases. */
+import type { ReadDatabase } from '../databases/contract.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import type { OpenReaders } from './contract.ts'
+import { fileOf, isOnServer } from './file-locations.ts'
+import { openFileReader } from './sqlite/committed-data-reader.ts'
+
+export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
+  const readers = new Map<string, { readonly database: ReadDatabase; markConnectionsSuspect?(): unknown; close(): void | Promise<void> }>()
+  let knownTimeoutCount = 0
+  const closeAll = async (): Promise<void> => {
+    await Promise.all([...readers.values()].map(async (reader) => reader.close()))
+  }
+  try {
+    for (const handle of databases) {
+      if (!isOnServer(handle)) readers.set(handle.name, openFileReader(fileOf(handle, dataDir)))
+      else {
+        // The connection is opened by the first query, so an unavailable database does not prevent reads from the other databases.
+        const participant = await handle.connect()
+        readers.set(handle.name, {
+          database: participant.reader,
+          markConnectionsSuspect: () => participant.doubt?.(),
+          close: () => participant.close(),
+        })
+      }
+    }
+  } catch (error) {
+    await closeAll()
+    throw error
+  }
+  return {
+    database(name) {
+      const reader = readers.get(name)
+      if (reader === undefined) throw new HeadraceError('internal', `There is no database '${name}' in this app.`)
+      return reader.database
+    },
+    observeTimeouts(timeoutCount) {
+      if (timeoutCount !== knownTimeoutCount) for (const reader of readers.values()) reader.markConnectionsSuspect?.()
+      knownTimeoutCount = timeoutCount
+    },
+    close: closeAll,
+  }
+}

@@ -1,0 +1,129 @@
+/** Read-only access to a home file, for the command line and for choosing an app's home. Works whether or not a node is running. */
+import { readdirSync, statSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToRead } from '../../connections/sqlite/file.ts'
+import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts'
+import { claimPrefix } from '../../databases/sql/ownership-claim-key.ts'
+import type { HomeSpace } from '../contract.ts'
+import { claimsMax, outcomesMaxNote } from '../servers/recovery.ts'
+import { checkIntegrity } from './integrity-check.ts'
+import { AppFile } from './file.ts'
+import { journalMarkers, readMarker } from './last-batch-marker.ts'
+import { readLocations } from './database-locations.ts'
+import { Records } from './records/records.ts'
+import { spaceOf } from './disk-space.ts'
+
+/** How long to wait for a program that holds an exclusive lock on the file, in milliseconds. */
+const busyMs = 250
+
+export interface ReadOnlyHome {
+  readonly identity: string
+  readonly records: Records
+  space(): HomeSpace | null
+  close(): void
+}
+
+/**
+ * Opens a home file read-only. Returns null if the file does not exist or is not a home. Throws the same errors with
+ * which a starting node would refuse the file.
+ *
+ * By default, each read sees the latest committed data. With `forOutcomes`, command ids can be looked up, and all reads
+ * see one snapshot, so that no stored ids are deleted between reads.
+ */
+export function openHomeReadOnly(path: string, forOutcomes = false): ReadOnlyHome | null {
+  const options = { name: 'home', path, schema: null }
+  const examined = checkIntegrity(options, true)
+  const file = new AppFile(options, examined)
+  if (examined.marker === null) {
+    file.close()
+    return null
+  }
+  file.database.exec('begin')
+  const close = (): void => {
+    if (file.inTransaction) file.database.exec('rollback')
+    file.close()
+  }
+  try {
+    const records = new Records(file, examined.marker, forOutcomes)
+    if (!forOutcomes) file.database.exec('rollback')
+    return { identity: examined.marker.home, records, space: () => spaceOf(file), close }
+  } catch (error) {
+    close()
+    throw error
+  }
+}
+
+/**
+ * Returns the home files in the folder `data`, one for each app that stores its data there. If `data` is a file, only
+ * that file is checked.
+ */
+export function homesIn(data: string): string[] {
+  const found = statSync(data, { throwIfNoEntry: false })
+  if (found === undefined) return []
+  const files = found.isFile() ? [data] : readdirSync(data).flatMap((name) => (name.endsWith('.sqlite') ? [join(data, name)] : []))
+  return files.filter((path) => readHomeSummary(path)?.isHome)
+}
+
+export interface HomeSummary {
+  /** The identity of the home that the file belongs to. */
+  readonly identity: string
+  readonly isHome: boolean
+  /** True if the file is a home that has accepted at least one command. A refused start leaves an unused home behind. */
+  readonly isUsed: boolean
+  /** The names of the app's other databases at the last start of this home. */
+  readonly databases: readonly string[]
+  /**
+   * The names of the claims (rows that record which home a database belongs to) of the apps that have started on this
+   * home, one per app name.
+   */
+  readonly claims: readonly string[]
+  /** The app's `outcomesMax` from the time when home imported the app's journal. Null if no journal was imported. */
+  readonly firstOutcomesMax: number | null
+}
+
+/**
+ * Reads which home a file belongs to, and a summary if the file is itself a home. Returns null if the file has no
+ * readable file marker. Errors are ignored here, and are reported when the file is opened for use.
+ */
+export function readHomeSummary(path: string): HomeSummary | null {
+  return tryRead(path, (database) => {
+    const marker = readMarker(database, path)
+    if (marker === null) return null
+    if (marker.position === null)
+      return { identity: marker.home, isHome: false, isUsed: false, databases: [], claims: [], firstOutcomesMax: null }
+    const notes = new DecisionTable({ statement: (text) => database.prepare(text) })
+    const [outcomesMax] = notes.find(outcomesMaxNote)?.participants ?? []
+    return {
+      identity: marker.home,
+      isHome: true,
+      isUsed: marker.position > 0,
+      databases: readLocations(database).flatMap(({ name, file }) => (file === basename(path) ? [] : [name])),
+      claims: notes.list(claimPrefix, claimsMax).map(({ gid }) => gid),
+      firstOutcomesMax: outcomesMax === undefined ? null : Number(outcomesMax),
+    }
+  })
+}
+
+/**
+ * Returns the identities of the journals that have written to a SQLite file. A journal is the file in which version
+ * 0.1.0 stored its state.
+ */
+export function journalsOf(path: string): string[] {
+  return tryRead(path, (database) => [...journalMarkers(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
+}
+
+function tryRead<T>(path: string, read: (database: DatabaseSyncInstance) => T): T | null {
+  let database: DatabaseSyncInstance | null = null
+  try {
+    // Do not open an empty file, because SQLite would delete the WAL next to it.
+    if (statSync(path).size === 0) return null
+    database = openToRead(path)
+    database.exec(`pragma busy_timeout = ${busyMs}`)
+    return read(database)
+  } catch {
+    return null
+  } finally {
+    database?.close()
+  }
+}

@@ -1,0 +1,147 @@
+/**
+ * Diagnoses the problems of a running app for `headrace doctor --url`, and lists causes before their effects.
+ *
+ * The diagnosis typically runs when the app is unhealthy. So all probes run concurrently, no probe depends on another,
+ * and they share one timeout. A probe that gets no response is itself reported as a finding.
+ */
+import type { DeadLetter } from '../home/contract.ts'
+import { pluralize } from '../std/text/format.ts'
+import { fieldOf } from '../std/errors/thrown-values.ts'
+import { timedOut } from '../std/async/timeout.ts'
+import type { NodeStatus, Operations, OwnerStatus } from './contract.ts'
+import {
+  type ProbeResult,
+  runProbe,
+  type Finding,
+  finding,
+  type Level,
+  quotedCharactersMax,
+  type Report,
+  reportOf,
+  asSentence,
+} from './doctor-report-contract.ts'
+import { nodeFindings } from './cluster-diagnostics.ts'
+
+/** The timeout for all probes, in milliseconds. The owner and the database probes time out earlier, so that they can report the reason. */
+const responseMsMax = 4_000
+/** The maximum number of dead letters to read from an owner that runs an earlier release. */
+const legacyDeadLettersMax = 100
+
+export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'>
+
+/** The order of the findings in the report. A problem found by an earlier check may be the cause of the problems found by later checks. */
+const checkOrder = [
+  ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'events', 'blocked-keys', 'dead-letters'],
+  ...['dead-events', 'commands', 'slow-command', 'tenants', 'draining', 'troubles', 'ready'],
+]
+const urgency: Readonly<Record<Level, number>> = { error: 0, warn: 1, unknown: 2, info: 3, ok: 3 }
+
+export async function diagnose(node: DiagnosedNode): Promise<Report> {
+  const probe = <T>(request: () => Promise<T>): Promise<ProbeResult<T>> => runProbe(request, responseMsMax)
+  const [status, nodes, databases, problems] = await Promise.all([
+    probe(() => node.status()),
+    probe(() => node.nodes()),
+    probe(() => node.databases()),
+    probe(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? legacyOwnerFindings(node) : Promise.reject(error)))),
+  ])
+  // A running node serves the list of nodes from memory. So if not even the request for that list gets a response, the node's
+  // process is down or hanging.
+  if (!('answer' in status || 'answer' in nodes || 'answer' in problems)) return reportOf(noProcessFindings(nodes))
+  const databaseFindings =
+    'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
+  // If a fresh database probe has found an error, omit the database problem that the owner recorded earlier.
+  const isNew = ({ check }: Finding): boolean => check !== 'database' || databaseFindings.every(({ level }) => level !== 'error')
+  const findings = [
+    ...databaseFindings,
+    ...nodeListFindings(nodes, databaseFindings),
+    ...('answer' in problems ? problems.answer.filter(isNew) : [problemsUnknownFinding(problems.reason)]),
+    readinessFinding(status, nodes),
+  ]
+  const rank = ({ check }: Finding): number => (checkOrder.includes(check) ? checkOrder.indexOf(check) : checkOrder.indexOf('troubles'))
+  return reportOf(findings.sort((a, b) => urgency[a.level] - urgency[b.level] || rank(a) - rank(b)))
+}
+
+/** Recognizes the errors with which a link or an HTTP server of an earlier release refuses an operation that it does not support. */
+const isUnknownCall = (error: unknown): boolean => ['link-broken', 'route-unknown'].includes(fieldOf(error, 'code') as string)
+
+async function legacyOwnerFindings(node: DiagnosedNode): Promise<Finding[]> {
+  const [keys, deadLetters] = await Promise.all([node.blockedKeys(), node.deadLetters({ after: 0, limit: legacyDeadLettersMax })])
+  const blocked = keys.filter(({ retryAt }) => retryAt === null)
+  const error = ({ code, message }: DeadLetter): string => `${code}: ${asSentence(message.slice(0, quotedCharactersMax))}`
+  const blocking = deadLetters.find(({ blocks }) => blocks)
+  const example = blocking === undefined ? '' : ` ${JSON.stringify(blocking.key)} is blocked by ${error(blocking)}`
+  const dead = `${deadLetters.length === legacyDeadLettersMax ? 'At least ' : ''}${pluralize(deadLetters.length, 'dead letter')}.`
+  const remedy = 'List the dead letters: headrace dlq ls. Remove the cause, then redrive or drop them.'
+  return [
+    ...(blocked.length === 0
+      ? []
+      : [finding('blocked-keys', 'error', `Dead letters block ${pluralize(blocked.length, 'key')}.${example}`, remedy)]),
+    ...(deadLetters[0] === undefined
+      ? []
+      : [finding('dead-letters', 'error', `${dead} The oldest failed with ${error(deadLetters[0])}`, remedy)]),
+    finding(
+      'troubles',
+      'unknown',
+      'The response comes from an earlier release of Headrace, which does not report locked rows, tenants, or what home is waiting for.',
+      "Upgrade the nodes. Until then, read the owner's log.",
+    ),
+  ]
+}
+
+function noProcessFindings({ reason, error }: { readonly reason: string; readonly error: unknown }): Finding[] {
+  return [
+    error === timedOut
+      ? finding(
+          'process',
+          'error',
+          `The app's process does not respond. Either a handler is blocking its thread, the disk under a SQLite file hangs, the process is suspended, or it is restarting and waiting for a database. ${reason}`,
+          "Read this node's log. A process that hangs in a handler is killed and restarted. If the log shows nothing, check the disk and the machine.",
+        )
+      : finding('process', 'error', `The app is not running. ${reason}`, "Read this node's log for the reason."),
+    finding(
+      'troubles',
+      'unknown',
+      'No information is available about databases, other nodes, keys or tenants.',
+      'Run the check against another node, if there is one.',
+    ),
+  ]
+}
+
+const databasesUnknownFinding = (why: string): Finding =>
+  finding('database', 'unknown', `The databases were not checked. ${why}`, 'Run the check again.')
+
+const problemsUnknownFinding = (why: string): Finding =>
+  finding(
+    'troubles',
+    'unknown',
+    `The owner did not report on keys, rows, tenants and dead letters. ${why}`,
+    'Run the check against the node that owns home, or read its log. To find that node: headrace nodes',
+  )
+
+function nodeListFindings(nodes: ProbeResult<readonly NodeStatus[]>, databases: readonly Finding[]): Finding[] {
+  if (!('answer' in nodes))
+    return [finding('nodes', 'unknown', `The list of nodes is not available. ${nodes.reason}`, 'Run the check against another node.')]
+  const isShared = nodes.answer.length > 1
+  if (isShared && databases.some(({ level }) => level === 'error'))
+    return [
+      finding(
+        'nodes',
+        'unknown',
+        'Nodes discover each other through the database, so the list of nodes may be stale.',
+        'Run the check against each node.',
+      ),
+    ]
+  return nodeFindings(nodes.answer)
+}
+
+function readinessFinding(status: ProbeResult<OwnerStatus>, nodes: ProbeResult<readonly NodeStatus[]>): Finding {
+  const remedy = 'Fix the cause. Until then, balancers that check /readyz send no requests to this node.'
+  if (!('answer' in status))
+    return finding('ready', 'error', `This node is not ready: it does not report its state. ${status.reason}`, remedy)
+  const { state, reason } = status.answer
+  if (state === 'ready' && reason === null) return finding('ready', 'ok', 'This node accepts commands.')
+  const isDraining =
+    'answer' in nodes && nodes.answer.some((node) => node.state === 'draining' && reason?.includes(`'${node.name}' drains`))
+  const found = `This node is not ready. ${reason ?? `The app is ${state}.`}`
+  return isDraining ? finding('ready', 'info', found) : finding('ready', 'error', found, remedy)
+}

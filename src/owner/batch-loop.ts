@@ -1,0 +1,338 @@
+/**
+ * The owner's main loop, which applies the waiting commands one batch after the other. Each iteration has these steps:
+ *
+ *   persist  Commands whose callers get a 202 response, and commands that do not fit in
+ *            memory, are written to home, in order and in appends of bounded size.
+ *   read     Commands that are stored only in home are read back into memory, in order.
+ *   apply    The waiting commands are applied as one batch (batch/apply.ts). After the
+ *            commit, stale cached results are dropped, and then the outcomes are sent.
+ *   parked   Parked commands whose keys are due for a retry run in a separate batch.
+ *   log      Command log positions that no batch has committed are committed separately.
+ *
+ * The loop uses no timers. An idle loop adds no latency, and a busy loop gathers bigger batches.
+ */
+import type { Definition } from '../app/definition.ts'
+import type { Home } from '../home/contract.ts'
+import type { BatchObserver } from '../link/contract.ts'
+import { detach } from '../std/async/detach.ts'
+import { publish } from '../std/diagnostics.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { retry } from '../std/async/retry.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { Semaphore } from '../std/async/semaphore.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
+import { withTimeout } from '../std/async/timeout.ts'
+import { type ApplyContext, applyCommands, type BatchOrigin } from './batch/apply.ts'
+import { applyBatch, type BatchResult, outcomesAwaitingVisibility } from './batch/batch.ts'
+import { BatchHeartbeat } from './batch/heartbeat.ts'
+import type { PendingReply } from './backlog/waiting-callers.ts'
+import type { Command } from './command.ts'
+import type { CostHistory } from './costs/recent-command-costs.ts'
+import { CostAccounting } from './costs/handler-time-accounting.ts'
+import { overloadError } from './admission/load-shedder.ts'
+import type { WriteHealth } from './health/write-health.ts'
+import { isClosed, isOutage } from './failures/retry-policy.ts'
+import type { CommandLog } from './command-log/command-log.ts'
+import { LockContention } from './failures/lock-contention.ts'
+import { homeProbeMs, Outage, refusalAfter } from './failures/outage.ts'
+import { callerId } from './outcome.ts'
+import type { Queries } from './queries/query-service.ts'
+import type { Queues } from './command-queue/open.ts'
+import { reportBatch, reportRefusal } from './diagnostics.ts'
+import type { Stalls } from './health/stall-tracker.ts'
+import { TableSchemas } from './tables/schemas.ts'
+import type { TenantCounts } from './admission/tenant-command-counts.ts'
+import { ConstraintViolations } from './failures/constraint-violations.ts'
+import { nextAppend, type Backlog } from './backlog/backlog.ts'
+
+export interface LoopDependencies {
+  readonly definition: Definition
+  readonly home: Home
+  readonly backlog: Backlog
+  readonly queries: Queries
+  readonly queues: Queues
+  readonly watch: BatchObserver | null
+  readonly writeHealth: WriteHealth
+  readonly stalls: Stalls
+  readonly tenants: TenantCounts
+  readonly costHistory: CostHistory
+  /** Admits waiting bulk commands. Called after each batch, because a batch frees capacity. */
+  readonly drainBulkQueues: () => void
+  /** Stops the owner permanently. Called when the storage has failed or another owner has taken over. */
+  readonly fail: (error: HeadraceError) => void
+}
+
+export class Loop {
+  readonly #dependencies: LoopDependencies
+  readonly #context: ApplyContext
+  /**
+   * Closed when the batch loop must stop, which cancels all waits. Closing waits for the loop itself, and for committed
+   * batches whose outcomes are withheld until every database shows their changes.
+   */
+  readonly #lifetime = new Lifetime()
+  readonly #heartbeats: BatchHeartbeat
+
+  constructor(dependencies: LoopDependencies) {
+    this.#dependencies = dependencies
+    const { definition, home, backlog, queues, watch, writeHealth } = dependencies
+    this.#heartbeats = new BatchHeartbeat(watch)
+    this.#context = {
+      definition,
+      limits: definition.options,
+      topics: new Set(Object.keys(definition.events?.topics ?? {})),
+      home,
+      backlog,
+      writeHealth,
+      heartbeats: this.#heartbeats,
+      contention: new LockContention(definition.name, definition.options.handlerTimeoutMs, dependencies.stalls),
+      stalls: dependencies.stalls,
+      hasQueue: queues.commands !== null || queues.log !== null,
+      log: queues.log,
+      violations: new ConstraintViolations(),
+      schemas: new TableSchemas(definition.databases),
+      costs: new CostAccounting((costs) => dependencies.costHistory.add(costs)),
+      retriesExhaustedAt: new Map(),
+      stopped: this.#lifetime.signal,
+      batchLock: new Semaphore(1),
+      committed: (result, ms) => this.#committed(result, ms),
+    }
+    detach(this.#lifetime.track(this.#run()))
+  }
+
+  /**
+   * Stops the loop after it has finished the commands that exist only in this process. Waits at most `withinMs`
+   * milliseconds. Commands that are stored in home stay there.
+   */
+  stop(withinMs: number): Promise<void> {
+    return this.#lifetime.close(() => {
+      this.#dependencies.backlog.wake()
+      // If a handler does not finish in time, stop waiting for the handler and its batch.
+      return withTimeout(this.#lifetime.settled(), withinMs)
+    })
+  }
+
+  /**
+   * Runs an operator's change between two batches, so that home and `Backlog` see the change in the same order relative
+   * to the batches. Home's own lock is not enough, because a batch becomes visible in home during phase 2 of its
+   * commit, before `Backlog` is updated.
+   */
+  async betweenBatches<T>(change: () => Promise<T>): Promise<T> {
+    const { batchLock } = this.#context
+    await batchLock.acquire()
+    try {
+      return await change()
+    } finally {
+      batchLock.release()
+    }
+  }
+
+  async #run(): Promise<void> {
+    const { backlog, writeHealth, queues, fail } = this.#dependencies
+    const running = new Lifetime()
+    this.#heartbeats.repeatDuring(running)
+    try {
+      while (!this.#lifetime.isClosed) {
+        if (queues.log?.needsCommit !== true) await backlog.waitForWork()
+        // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
+        await new Promise(setImmediate)
+        this.#shedLoad()
+        await this.#persistCommands()
+        await this.#readBack()
+        await this.#apply(backlog.takeBatch(), 'memory')
+        await this.#applyParked()
+        if (queues.log !== null) await this.#persistPositions(queues.log)
+        this.#dependencies.stalls.workEnded()
+        backlog.endIteration(writeHealth.failure !== null)
+      }
+      await this.#persistCommands()
+      for (let rest = backlog.takeBatch(); rest.length > 0; rest = backlog.takeBatch()) await this.#apply(rest, 'memory')
+      if (queues.log !== null) await this.#persistPositions(queues.log)
+    } catch (error) {
+      // The loop is stopping, so this error is not a failure. The unapplied commands keep their order. The next owner applies
+      // them from home, or their senders resend them.
+      if (this.#lifetime.isClosed && (isOutage(error) || isClosed(error))) return
+      fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner stopped: ${errorMessage(error)}`, { cause: error }))
+    } finally {
+      running.end()
+      this.#dependencies.stalls.workEnded()
+    }
+  }
+
+  #shedLoad(): void {
+    const { definition, backlog, writeHealth, tenants } = this.#dependencies
+    const toShed = backlog.selectToShed()
+    if (toShed.length === 0) return
+    // If writes are failing, report that failure to the callers instead of an overload, because the number of callers is not the cause.
+    const refusal = writeHealth.failure === null ? overloadError : refusalAfter(writeHealth.failure, definition.options)
+    backlog.refuse(toShed, refusal)
+    for (const { entry } of toShed) {
+      reportRefusal(definition.name, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, refusal)
+      tenants.recordRefused(entry.tenant, refusal.code, true)
+    }
+  }
+
+  async #persistCommands(): Promise<void> {
+    const { definition, home, backlog, writeHealth } = this.#dependencies
+    let commands = backlog.takeToPersist()
+    let outage: Outage | null = null
+    while (commands.length > 0) {
+      const chunk = nextAppend(commands, definition.options.batchBytesMax)
+      if (outage === null) this.#dependencies.stalls.workStarted('keep', chunk.length)
+      const startedAt = performance.now()
+      try {
+        const known = await this.#append(chunk)
+        const decided = known.filter((each) => each.known === 'decided').map(({ id }) => id)
+        backlog.persisted(chunk, known, decided.length === 0 ? new Map() : await this.#retryDuringOutage(() => home.outcomes(decided)))
+        writeHealth.recordWrite()
+        publish('headrace:append', () => ({ app: definition.name, commands: chunk.length, ms: performance.now() - startedAt }))
+        commands = commands.slice(chunk.length)
+        outage = null
+        // A write to a file-based home blocks the thread. Yield between two appends, so that responses and heartbeats can be sent.
+        if (commands.length > 0) await new Promise(setImmediate)
+      } catch (error) {
+        if (!isOutage(error)) throw error
+        outage ??= new Outage(this.#context)
+        const { refused } = await outage.handleFailure(error, { ready: [], all: commands, wasCalled: false })
+        commands = commands.filter((command) => !refused.has(command))
+      }
+    }
+  }
+
+  async #append(commands: readonly Command[]): ReturnType<Home['append']> {
+    const { home, watch } = this.#dependencies
+    const entries = commands.map(({ entry }) => entry)
+    if (home.shared || watch === null) return home.append(entries)
+    // A hung disk blocks the thread. Write a heartbeat first, because the heartbeat is then the only way to see what the owner is
+    // waiting for.
+    watch.persistStarted?.()
+    return home.append(entries).finally(() => watch.batchEnded())
+  }
+
+  async #readBack(): Promise<void> {
+    const { home, backlog } = this.#dependencies
+    const range = backlog.nextRead()
+    if (range === null) return
+    this.#dependencies.stalls.workStarted('read', 0)
+    backlog.addFromHome(await this.#retryDuringOutage(() => home.read(range)))
+  }
+
+  async #applyParked(): Promise<void> {
+    const { definition, home, backlog } = this.#dependencies
+    const { keys, keyLimit } = backlog.takeDue()
+    if (keys.length === 0) return
+    this.#dependencies.stalls.workStarted('read', 0)
+    const { batchCommandsMax, batchBytesMax } = definition.options
+    const entries = await this.#retryDuringOutage(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
+    const commands = backlog.takeParked(keys, entries)
+    await this.#apply(commands, await this.#recordAttempt(commands))
+  }
+
+  /**
+   * Records in home what the next owner needs to know if these parked commands crash the process. Home does not record
+   * which parked commands were in the last batch. So after a crash, the previous owner may have run any parked command
+   * that it left behind. These commands are stored as suspects before their batch begins. Unlike other suspects, they
+   * still run together, and the commit of the batch clears their suspect status.
+   */
+  async #recordAttempt(commands: readonly Command[]): Promise<BatchOrigin> {
+    const { home } = this.#dependencies
+    const [first] = commands
+    if (first?.entry.suspect === true) await this.#retryDuringOutage(() => home.recordAttempt(first.entry.position))
+    else if (first !== undefined && home.interrupted && first.entry.position < home.firstPosition) {
+      await this.#retryDuringOutage(() => home.suspect(commands.map(({ entry }) => entry.position)))
+      return 'parked-as-suspects'
+    }
+    return 'parked'
+  }
+
+  /**
+   * Commits the read positions of the command log in an empty batch. Does nothing if a batch with commands is about to
+   * follow, because that batch commits the positions.
+   */
+  async #persistPositions(log: CommandLog): Promise<void> {
+    if (!log.needsCommit || this.#dependencies.backlog.admission.ready > 0) return
+    this.#dependencies.stalls.workStarted('begin', 0)
+    try {
+      await applyBatch(this.#context, {
+        ready: [],
+        keyBlocked: [],
+        toPostpone: [],
+        failed: [],
+        snapshots: new Map(),
+        beforeHandlers: () => undefined,
+      })
+    } catch (error) {
+      if (!isOutage(error)) throw error
+      log.backOff()
+    } finally {
+      this.#heartbeats.ended()
+    }
+  }
+
+  /**
+   * Runs an operation that the loop cannot continue without. Retries the operation for as long as home's database
+   * server is unavailable.
+   */
+  #retryDuringOutage<T>(operation: () => Promise<T>): Promise<T> {
+    const { retryBaseMs, retryMaxMs } = this.#dependencies.definition.options
+    return retry(operation, {
+      shouldRetry: isOutage,
+      signal: this.#lifetime.signal,
+      baseMs: retryBaseMs,
+      maxMs: Math.min(retryMaxMs, homeProbeMs),
+    })
+  }
+
+  async #apply(commands: readonly Command[], origin: BatchOrigin): Promise<void> {
+    const { definition, backlog, drainBulkQueues } = this.#dependencies
+    if (commands.length === 0) return
+    this.#dependencies.stalls.workStarted('begin', commands.length)
+    this.#heartbeats.begins(commands, definition.options.handlerTimeoutMs)
+    try {
+      await applyCommands(this.#context, commands, origin)
+    } finally {
+      backlog.callers.committing = []
+      this.#heartbeats.ended()
+    }
+    drainBulkQueues()
+  }
+
+  async #committed(result: BatchResult, ms: number): Promise<void> {
+    const { definition, backlog, queries, queues, writeHealth } = this.#dependencies
+    const { visible } = result.committed
+    this.#dependencies.stalls.recordCommit(result)
+    this.#dependencies.stalls.recordCommitTime(result.times.commitMs)
+    writeHealth.recordWrite()
+    // Invalidate the cached queries and record the commit in the backlog in one synchronous step. From then on, a request for one
+    // of the batch's outcomes either receives the outcome, or waits until the outcome may be reported.
+    const dropped = queries.invalidate(result.invalidated)
+    backlog.callers.committing = []
+    const replies = backlog.committed(result, ms)
+    await dropped
+    if (result.events > 0) queues.relay.wake()
+    reportBatch(definition.name, result, ms)
+    this.#sendReplies(replies)
+    if (visible === null) return
+    const revealed = visible.then(async () => {
+      // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in
+      // every database.
+      await queries.invalidate(result.invalidated)
+      for (const outcome of outcomesAwaitingVisibility(result)) backlog.callers.reveal(outcome)
+    })
+    detach(this.#lifetime.track(revealed))
+  }
+
+  /**
+   * Sends the replies of a batch. If home is on a database server and more commands are waiting, the next batch is sent
+   * to the server first. Replying to the callers and reading their next requests takes about as long as the server
+   * needs for a batch, so the two overlap.
+   */
+  #sendReplies(replies: readonly PendingReply[]): void {
+    const {
+      home,
+      backlog: { callers, admission },
+    } = this.#dependencies
+    if (!home.shared || admission.ready === 0) return callers.sendReplies(replies)
+    // Wait for two event loop turns. The next batch is formed in the first turn, and has been sent to the server in the second.
+    setImmediate(() => setImmediate(() => callers.sendReplies(replies)))
+  }
+}

@@ -1,0 +1,156 @@
+/**
+ * Consumes the commands that other programs published without a key. These commands arrive in the topic's shared
+ * partition, and are moved to the partition of their key in order of arrival. The key of a command is known only after
+ * validation.
+ */
+import { backoffMs, pause } from '../../std/async/backoff.ts'
+import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../queue/contract.ts'
+import { startLeaseRenewal } from '../../queue/consumer/lease-renewal.ts'
+import { LeaseCalls } from '../../queue/consumer/retrying-lease-client.ts'
+import { checkConsumerLimits, type ConsumerLimits } from '../../queue/options.ts'
+import { deferred } from '../../std/async/deferred.ts'
+import { detach } from '../../std/async/detach.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { abortable } from '../abortable-wait.ts'
+import { newestOfSameCommand } from './deferred-messages.ts'
+import { commandGroup } from './message.ts'
+import type { CommandPartitionContext, Delivery } from './partition.ts'
+
+export interface SharedPartitionContext extends Pick<CommandPartitionContext, 'ttlMs' | 'retryBaseMs' | 'retryMaxMs' | 'admit' | 'probe'> {
+  readonly topic: QueueTopic
+}
+
+const takeOptions = { messagesMax: 512, bytesMax: 1024 ** 2, waitMs: 5_000 }
+/**
+ * How long a failing validation may block later messages, in milliseconds. After this time, the affected messages are
+ * returned to the queue and retried later.
+ */
+const holdMsMax = 5_000
+
+export class SharedPartition {
+  readonly #context: SharedPartitionContext
+  readonly #limits: ConsumerLimits
+  readonly #lifetime = new Lifetime()
+  readonly #running: Promise<void>
+  /** For each command name, the times of the first and the most recent failure in the current series of validation failures. */
+  readonly #failing = new Map<string | undefined, { readonly since: number; readonly last: number }>()
+
+  constructor(context: SharedPartitionContext) {
+    this.#context = context
+    const { retryBaseMs, retryMaxMs, ttlMs } = context
+    this.#limits = checkConsumerLimits({ retryBaseMs, retryMaxMs, leaseTtlMs: ttlMs })
+    this.#running = this.#run()
+  }
+
+  /** Stops taking new messages. */
+  stop(): void {
+    this.#lifetime.end()
+  }
+
+  async close(): Promise<void> {
+    this.stop()
+    await this.#running
+  }
+
+  async #run(): Promise<void> {
+    const { topic, ttlMs, retryBaseMs, retryMaxMs } = this.#context
+    for (let failures = 0; !this.#lifetime.isClosed; failures++) {
+      try {
+        const lease = await topic.lease({ group: commandGroup, partition: sharedPartition, ttlMs })
+        if (lease !== null) await this.#takeFrom(lease, () => (failures = 0))
+      } catch {
+        // The consumers of the other partitions already report that the queue is unavailable.
+      }
+      await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#lifetime.signal)
+    }
+  }
+
+  async #takeFrom(lease: QueueLease, onMessages: () => void): Promise<void> {
+    const leaseLifetime = new Lifetime()
+    /** Tracks the messages that are being forwarded to their partitions. */
+    const taking = new Lifetime()
+    const onLost = (): void => leaseLifetime.end()
+    leaseLifetime.onClose(() => taking.end())
+    const unsubscribe = this.#lifetime.onClose(() => taking.end())
+    lease.lost.addEventListener('abort', onLost)
+    if (lease.lost.aborted) onLost()
+    const renewal = startLeaseRenewal(lease, this.#context.ttlMs, onLost)
+    const { signal } = taking
+    const calls = new LeaseCalls({
+      lease,
+      limits: this.#limits,
+      random: Math.random,
+      stop: this.#lifetime.signal,
+      lost: leaseLifetime.signal,
+      onLost,
+    })
+    try {
+      while (!signal.aborted) {
+        const messages = await lease.take({ ...takeOptions, signal })
+        if (messages.length > 0) onMessages()
+        for (let index = 0; index < messages.length && !signal.aborted; index++) {
+          const message = messages[index] as QueueMessage
+          const ended = deferred<void>()
+          detach(taking.track(ended.promise))
+          const delivery = deliveryOf(lease, calls, message, signal, ended.resolve)
+          if (!(await this.#tryAdmit(message, delivery, newestOfSameCommand(messages, index)))) {
+            const counts = { attempts: message.attempts + 1, crashes: message.crashes }
+            await calls.retry(() => lease.putBack(message, counts, this.#limits.retryMaxMs))
+            delivery.leave()
+          }
+        }
+      }
+    } finally {
+      await taking.settled()
+      await calls.settled()
+      renewal.stop()
+      unsubscribe()
+      lease.lost.removeEventListener('abort', onLost)
+      await lease.release().catch(() => undefined)
+    }
+  }
+  /**
+   * Tries to admit a message from the command queue. Returns false if the message cannot be admitted at the moment and
+   * should no longer block later messages.
+   */
+  async #tryAdmit(message: QueueMessage, delivery: Delivery, sameCommand: QueueMessage | undefined): Promise<boolean> {
+    const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
+    const type = message.headers['type']
+    // Forget old validation failures of this command name. A message that was returned to the queue would have been redelivered
+    // by now, so the outage that caused those failures has ended.
+    if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
+    for (let failures = 0; !delivery.signal.aborted; failures++) {
+      try {
+        await abortable(admit(message, delivery) ?? Promise.resolve(), delivery.signal)
+        this.#failing.delete(type)
+        return true
+      } catch {
+        const since = this.#failing.get(type)?.since ?? performance.now()
+        this.#failing.set(type, { since, last: performance.now() })
+        if (performance.now() - since > holdMsMax && !delivery.signal.aborted) return false
+        if (sameCommand !== undefined) await abortable(probe(sameCommand), delivery.signal).catch(() => undefined)
+        await pause(backoffMs(failures, retryBaseMs, retryMaxMs), delivery.signal)
+      }
+    }
+    delivery.leave()
+    return true
+  }
+}
+
+function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage, signal: AbortSignal, ended: () => void): Delivery {
+  return {
+    signal,
+    // In the shared partition (for messages without a key), each message is acknowledged individually, so no message blocks the
+    // acknowledgement of others.
+    blocksPartition: () => false,
+    end(refusal) {
+      if (refusal === undefined) {
+        calls.acknowledge([message])
+        return ended()
+      }
+      const { code, message: reason } = refusal
+      detach(calls.retry(() => lease.bury(message, { code, message: reason, attempts: 1 })).finally(ended))
+    },
+    leave: ended,
+  }
+}

@@ -1,0 +1,74 @@
+/** The operator requests that only the owner of home can serve. */
+import type { Home } from '../home/contract.ts'
+import type { Operations, OwnerOperationName } from '../link/contract.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { singleFlight } from '../std/async/single-flight.ts'
+import { listBlockedKeys } from './backlog/blocked-keys.ts'
+import type { Loop } from './batch-loop.ts'
+import type { EventRelay } from './command-queue/event-relay.ts'
+import type { Redrives } from './backlog/redrives.ts'
+import type { HealthChecks } from './health/health-checks.ts'
+import type { Backlog } from './backlog/backlog.ts'
+
+/**
+ * The operator requests, such as metrics and draining, that the owner cannot serve itself. The node that runs the owner
+ * implements them.
+ */
+export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
+
+/** Empty default implementations of the operator requests, such as metrics and draining, that the node does not provide. */
+export const noServices: Services = {
+  metrics: async () => '',
+  openapi: async () => '{}',
+  databases: async () => [],
+  nodes: async () => [],
+  drain: async () => {},
+  reached: async () => {},
+}
+
+interface OperationsDependencies {
+  readonly home: Home
+  readonly backlog: Backlog
+  readonly loop: Pick<Loop, 'betweenBatches'>
+  readonly redrives: Redrives
+  readonly relay: EventRelay
+  readonly healthChecks: HealthChecks
+}
+
+export function ownerOperations({
+  home,
+  backlog,
+  loop,
+  redrives,
+  relay,
+  healthChecks,
+}: OperationsDependencies): Pick<Required<Operations>, OwnerOperationName> {
+  const throwUnknown = (position: number): never => {
+    throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
+  }
+  const throwUnknownEvent = (position: number): never => {
+    throw new HeadraceError('dead-letter-unknown', `There is no dead event at position ${position}. List them: headrace dlq ls --events.`)
+  }
+  return {
+    deadLetters: (options) => home.deadLetters(options),
+    deadLetter: async (position) => (await home.deadLetter(position)) ?? throwUnknown(position),
+    redrive: async (position) => ((await redrives.redriveOne(position)) ?? throwUnknown(position)).known,
+    redriveMany: (deadLetters) => redrives.redrivePage(deadLetters),
+    drop: (position) =>
+      loop.betweenBatches(async () => {
+        const { key, blocked } = (await home.drop(position)) ?? throwUnknown(position)
+        backlog.admission.deadLettersRemoved(1)
+        if (blocked) backlog.unblockKey(key)
+      }),
+    blockedKeys: async () => listBlockedKeys(backlog.blocked()),
+    troubles: singleFlight(() => healthChecks.findings()),
+    deadEvents: (options) => home.deadEvents(options),
+    redriveEvent: async (position) => {
+      if (!(await relay.redrive(position))) throwUnknownEvent(position)
+    },
+    dropEvent: async (position) => {
+      if (!(await home.dropEvent(position))) throwUnknownEvent(position)
+      backlog.admission.deadEvents -= 1
+    },
+  }
+}

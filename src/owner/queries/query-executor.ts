@@ -1,0 +1,75 @@
+/** Runs the `load` of queries in this process, on read-only connections. */
+import type { Identity } from '../../app/command.ts'
+import type { Definition } from '../../app/definition.ts'
+import { validateInput, validateCaller } from '../../app/validate.ts'
+import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
+import type { Readers } from '../../home/contract.ts'
+import type { QueryLoader } from '../../link/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
+import { readHandles } from '../tables/unbatched-access.ts'
+
+export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
+  return {
+    async load({ query: name, input: text, tenant, caller: callerText, silences = 0 }, timeoutMs) {
+      readers.observeTimeouts(silences)
+      const query = queries.get(name)
+      if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
+      const { input, caller: schema, databases: handles = {}, tables, key, load } = query.definition
+      const caller: unknown = await validateCaller(`query '${name}'`, schema, callerText, timeoutMs)
+      const value = await validateInput(`query '${name}'`, input, JSON.parse(text), timeoutMs)
+      const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, (each) => readers.database(each))
+      for (const [each, handle] of Object.entries(handles)) databases[each] = readers.database(handle.name)
+      const identity = key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name)
+      const failed = (what: string, cause: unknown): HeadraceError =>
+        HeadraceError.is(cause)
+          ? cause
+          : new HeadraceError('query-failed', `Query '${name}' ${what}: ${errorMessage(cause)}`, {
+              cause,
+            })
+      let result: unknown
+      try {
+        result = await withUserCodeTimeout(
+          `query '${name}'`,
+          timeoutMs,
+          () => load(value, databases as never, identity as never),
+          'query-timeout',
+        )
+      } catch (error) {
+        throw failed('failed', error)
+      }
+      try {
+        return JSON.stringify(result) ?? 'null'
+      } catch (error) {
+        throw failed('returned a result that cannot be serialized as JSON (a BigInt needs String())', error)
+      }
+    },
+  }
+}
+
+/**
+ * The identity that a query receives if its cache key ignores the caller. Reading the tenant or the caller throws,
+ * because a result meant for one caller would be served to all callers.
+ */
+class SharedResultIdentity implements Identity {
+  readonly #query: string
+
+  constructor(query: string) {
+    this.#query = query
+  }
+
+  get tenant(): never {
+    throw this.#refusal('tenant')
+  }
+
+  get caller(): never {
+    throw this.#refusal('caller')
+  }
+
+  #refusal(name: string): HeadraceError {
+    return new HeadraceError(
+      'app-invalid',
+      `Query '${this.#query}' reads the ${name}, and its cached results are shared by all callers. Include the ${name} in the cache key, as in key: (input, { ${name} }) => …, or leave the key out.`,
+    )
+  }
+}

@@ -1,0 +1,205 @@
+/**
+ * Binds the tables that the commands of one segment (a group of table commands from one batch) declare to their
+ * databases and schemas. All declarations of a table with the same key columns share one `BoundTable`, and therefore
+ * one row cache.
+ */
+import type { AnyCommand } from '../../app/command.ts'
+import type { Database, Row } from '../../databases/contract.ts'
+import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
+import type { Batch } from '../../home/contract.ts'
+import { isDate } from '../../std/date.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { DeclaredTable, TableSchemas } from './schemas.ts'
+
+export interface BoundTable {
+  readonly database: Database
+  readonly catalog: TableCatalog
+  readonly schema: TableSchema
+  readonly key: readonly string[]
+  /** True if any of the table commands that are applied together may write to the table. Then reads lock their rows. */
+  readonly isWritable: boolean
+  /** The columns that the database may set in any write. */
+  readonly computed: readonly string[]
+  /**
+   * Set if every write to this table may have side effects on any row of any table. The value is the reason for the
+   * resulting fallback. Null if there are no such side effects.
+   */
+  anyWriteFallback: Fallback | null
+  /**
+   * Set if deleting a row, or changing a unique or foreign key column, may have side effects on any row of any table.
+   * The value is the reason for the resulting fallback. Null if there are no such side effects.
+   */
+  relatedWriteFallback: Fallback | null
+  /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
+  readonly links: ForeignKeyLink[]
+}
+
+export interface ForeignKeyLink {
+  readonly child: BoundTable
+  readonly columns: readonly string[]
+  readonly parent: BoundTable
+  readonly parentColumns: readonly string[]
+}
+
+export interface Binding {
+  readonly name: string
+  readonly declared: DeclaredTable
+  readonly table: BoundTable
+}
+
+/** A row in memory, with the column values that the database is predicted to store. */
+export type PredictedRow = Readonly<Record<string, Predicted>>
+
+export class BoundTables {
+  readonly #tables: readonly BoundTable[]
+  /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
+  readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
+
+  private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
+    this.#tables = tables
+    this.#bindings = bindings
+  }
+
+  static async of(schemas: TableSchemas, batch: Batch, commands: ReadonlySet<AnyCommand>): Promise<BoundTables> {
+    const databases = new Map<string, Database>()
+    const described = new Map<DeclaredTable, DescribedTable>()
+    const bindings = new Map<AnyCommand, readonly Binding[] | HeadraceError>()
+    for (const command of commands) {
+      try {
+        for (const declared of Object.values(command.options.tables ?? {})) {
+          const database = databases.get(declared.database.name) ?? batch.database(declared.database.name)
+          databases.set(declared.database.name, database)
+          described.set(declared, {
+            declared,
+            database,
+            catalog: schemas.catalogOf(declared),
+            schema: await schemas.of(declared, database),
+          })
+        }
+      } catch (error) {
+        if (!HeadraceError.is(error) || error.code !== 'table-invalid') throw error
+        bindings.set(command, error)
+      }
+    }
+    const bound = bind([...described.values()])
+    for (const command of commands) {
+      const named = Object.entries(command.options.tables ?? {})
+      if (!bindings.has(command))
+        bindings.set(
+          command,
+          named.map(([name, declared]) => ({ name, declared, table: bound.get(declared) as BoundTable })),
+        )
+    }
+    return new BoundTables([...new Set(bound.values())], bindings)
+  }
+
+  /** Throws 'table-invalid' if the command has a misdeclared table. */
+  bindingsOf(command: AnyCommand): readonly Binding[] {
+    const bindings = this.#bindings.get(command) ?? []
+    if (HeadraceError.is(bindings)) throw bindings
+    return bindings
+  }
+
+  /**
+   * Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the last statement
+   * of the segment (the group of commands that share these tables).
+   */
+  verify(): Promise<unknown> {
+    const byDatabase = [...groupBy(this.#tables, ({ database }) => database)]
+    // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
+    const schemasOf = (tables: readonly BoundTable[]): TableSchema[] =>
+      tables.map(({ schema }) => schema).sort((a, b) => (a.name < b.name ? -1 : 1))
+    return Promise.all(byDatabase.map(([database, tables]) => tables[0].catalog.verify(database, schemasOf(tables))))
+  }
+}
+
+interface DescribedTable extends Pick<BoundTable, 'database' | 'catalog' | 'schema'> {
+  readonly declared: DeclaredTable
+}
+
+function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTable> {
+  const bound = new Map<DeclaredTable, BoundTable>()
+  for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
+    const tables: BoundTable[] = []
+    const hasCascadeChild = ofDatabase.some(({ schema }) => schema.cascades === 'child')
+    for (const ofTable of groupBy(ofDatabase, ({ schema }) => schema.identity).values()) {
+      // A table declaration without key columns allows only inserts, so it can share the row cache of any other declaration of
+      // the same table.
+      const anyKey = ofTable.find(({ declared }) => declared.keyColumns.length > 0)?.declared.keyColumns ?? []
+      const byKey = groupBy(ofTable, ({ declared: { keyColumns } }) => (keyColumns.length > 0 ? keyColumns : anyKey).join())
+      const isWritable = ofTable.some(({ declared }) => declared.options.readOnly !== true)
+      for (const [key, same] of byKey) {
+        const table = boundTable(same, key === '' ? [] : key.split(','), isWritable)
+        const { name, cascades } = table.schema
+        if (byKey.size > 1) table.anyWriteFallback ??= { reason: 'two-keys', table: name, detail: null }
+        if (cascades === 'parent' || hasCascadeChild) table.relatedWriteFallback = { reason: 'cascade', table: name, detail: null }
+        tables.push(table)
+        for (const { declared } of same) bound.set(declared, table)
+      }
+    }
+    linkForeignKeys(tables)
+  }
+  return bound
+}
+
+function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: readonly string[], isWritable: boolean): BoundTable {
+  const [{ database, catalog, schema }] = same
+  const writers = same.map(({ declared }) => declared.options).filter(({ readOnly }) => readOnly !== true)
+  const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
+  for (const { name, isComputed } of schema.columns.values()) if (isComputed) computed.push(name)
+  const hasSideEffects = schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined)
+  const anyWriteFallback: Fallback | null = hasSideEffects
+    ? { reason: 'side-effects', table: schema.name, detail: schema.sideEffects }
+    : null
+  return { database, catalog, schema, key, isWritable, computed, anyWriteFallback, relatedWriteFallback: null, links: [] }
+}
+
+/**
+ * Links child tables to their parents by table name, ignoring the database schema. A false link is harmless, because it
+ * only prevents some writes from being reordered.
+ */
+function linkForeignKeys(tables: readonly BoundTable[]): void {
+  for (const child of tables) {
+    for (const { parent: name, columns, parentColumns } of child.schema.foreignKeys) {
+      for (const parent of tables) {
+        if (!`.${parent.schema.name.toLowerCase()}`.endsWith(`.${name}`)) continue
+        const found: ForeignKeyLink = { child, columns, parent, parentColumns: parentColumns ?? parent.schema.primaryKey }
+        for (const table of new Set([child, parent])) table.links.push(found)
+      }
+    }
+  }
+}
+
+/**
+ * Returns a string id that two rows share if and only if they are equal in these columns. Returns null if only the
+ * database can compare the values.
+ */
+export function idOf({ schema }: BoundTable, columns: readonly string[], row: PredictedRow): string | null {
+  let id: string | null = null
+  for (const name of columns) {
+    const part = foldedValue(schema.columns.get(name), row[name])
+    if (part === null) return null
+    // The zero character is a safe separator, because no normalized column value contains it.
+    id = id === null ? part : `${id}\0${part}`
+  }
+  return id
+}
+
+/**
+ * Returns a string that two rows share if and only if they have literally the same values in these columns. The string
+ * never equals a row id from `idOf`, which compares values as the database does.
+ */
+export function spellingOf(columns: readonly string[], row: Row): string {
+  const parts = columns.map((name) => [name, typeof row[name], isDate(row[name]) ? row[name].toISOString() : String(row[name])])
+  return `${'\0'.repeat(columns.length)}${JSON.stringify(parts)}`
+}
+
+function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
+  if (column === undefined || value === undefined || value === null || value === unknown) return null
+  // A row also gets no id in the row cache if the value of a key column violates a constraint of that column. Otherwise the cache
+  // would hold a row whose key is unknown.
+  const stored = column.store(value)
+  return stored === unknown || stored === null ? null : column.type.fold(stored)
+}

@@ -1,0 +1,150 @@
+/**
+ * The base class for one execution of a command's handler, either batched (speculative-handler-run.ts) or alone
+ * (unbatched-access.ts). An execution ends when its handler returns or throws, or when `fail` is called. After that, the
+ * promises of the handler's table reads never settle, so code that the handler did not await neither continues nor
+ * rejects.
+ */
+import type { Row, SqlValue } from '../../databases/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { escapeForDisplay } from '../../std/text/escape.ts'
+import { isThenable } from '../../std/async/thenable.ts'
+import { type BoundTable, idOf, spellingOf } from './declared-table-registry.ts'
+import { forAbsentRow, type Write } from './row-writes.ts'
+
+/** The limits on reads, writes and found rows in one execution of a handler. They stop a handler that is in an endless loop. */
+const readsMax = 10_000
+const writesMax = 100_000
+const foundRowsMax = 100_000
+
+export interface ReadCall {
+  readonly kind: 'get' | 'find' | 'id'
+  readonly table: BoundTable
+  /** The key for `get`, or the condition for `find`. Empty for `nextId`. */
+  readonly where: Row
+}
+
+export abstract class TableAccess {
+  isOver = false
+  /** How many table writes the command's handler has made so far. A write is counted when it is passed to the `accept` method. */
+  protected writeCount = 0
+  #hasReturned = false
+  #reads = 0
+  #writes = 0
+  #foundRows = 0
+  /**
+   * For each table, the keys that this execution of the handler knows to have no row, because `get` returned null or
+   * `nextId` returned the key.
+   */
+  #absent: Map<BoundTable, Set<string>> | null = null
+  #hasUncertainKey = false
+
+  abstract readonly hasPendingReads: boolean
+  abstract get(table: BoundTable, key: Row): Promise<unknown>
+  abstract find(table: BoundTable, where: Row): Promise<unknown>
+  abstract nextId(table: BoundTable): Promise<unknown>
+  protected abstract accept(write: Write): void
+  /** Called once, with the handler's return value or with the error that ended the handler. */
+  protected abstract ended(result: unknown, hasFailed: boolean): void
+
+  start(handler: () => unknown): void {
+    try {
+      const result = handler()
+      if (isThenable(result))
+        result.then(
+          (value) => this.#return(value),
+          (error: unknown) => this.fail(error),
+        )
+      else this.#return(result)
+    } catch (error) {
+      this.fail(error)
+    }
+  }
+
+  /** Ends this execution of the command's handler with the given error, whatever the handler does afterwards. */
+  fail(error: unknown): void {
+    if (this.isOver) return
+    this.isOver = true
+    this.ended(error, true)
+  }
+
+  write(requested: Write): void {
+    if (this.isOver) {
+      if (this.#hasReturned) warnOfLateWrite(requested)
+      return
+    }
+    const { shape, values, id } = requested
+    const absent = this.#absent?.get(shape.table)
+    const key = absent === undefined ? '' : (id ?? spellingOf(shape.table.key, values))
+    const write = absent?.has(key) === true ? forAbsentRow(requested) : requested
+    if (write === null) return
+    // Forget which rows are known not to exist if this write may create them. A trigger may create any row, and so may a write
+    // with a key that only the database can compare.
+    if (shape.sideEffectFallback !== null) this.#absent = null
+    else if (shape.createsRows && (id === null || this.#hasUncertainKey)) absent?.clear()
+    else if (shape.createsRows) absent?.delete(key)
+    this.writeCount += 1
+    this.accept(write)
+  }
+
+  /** Called with the result of each table read. `writeCount` is the number of writes that the handler had made when it started the read. */
+  protected recordResult(read: ReadCall, writeCount: number, result: unknown): void {
+    const { kind, table } = read
+    if (kind === 'find') {
+      const { length } = result as Row[]
+      this.#foundRows += length
+      this.spend(length)
+      if (this.#foundRows > foundRowsMax) this.fail(limitError(`found more than ${foundRowsMax} rows`))
+    } else if ((kind === 'id' || result === null) && writeCount === this.writeCount) {
+      const key = kind === 'id' ? { [table.key[0] as string]: result as SqlValue } : read.where
+      const id = idOf(table, table.key, key)
+      this.#hasUncertainKey ||= id === null
+      this.#absent ??= new Map()
+      this.#absent.set(table, (this.#absent.get(table) ?? new Set<string>()).add(id ?? spellingOf(table.key, key)))
+    }
+  }
+
+  /**
+   * Deducts from the work budget of this execution of the handler: 1 for each call of a table method, and 1 for each
+   * row that `find` returns.
+   */
+  protected spend(_work: number): void {}
+
+  /** Counts one table call of the handler, and fails the handler if it exceeds its limit of reads or writes. */
+  countCall(isWrite: boolean): void {
+    this.spend(1)
+    if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
+    const error = limitError(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
+    this.fail(error)
+    // After the handler has exceeded its limit on reads, its reads never settle, which stops a loop that awaits them, even inside
+    // `try`. Only a thrown error stops a synchronous loop.
+    if (isWrite || this.#reads > 2 * readsMax) throw error
+  }
+
+  #return(result: unknown): void {
+    if (this.isOver) return
+    if (this.hasPendingReads) {
+      const message = 'The handler returned before one of its reads had finished. Await every get(), find() and nextId().'
+      this.fail(new HeadraceError('table-misused', message))
+      return
+    }
+    this.isOver = true
+    this.#hasReturned = true
+    this.ended(result, false)
+  }
+}
+
+const limitError = (what: string): HeadraceError =>
+  new HeadraceError('table-limit', `The handler ${what}. End its loop, or split the work into several commands.`)
+
+const warned = new Set<string>()
+
+/**
+ * Warns about a write that was made after its handler returned. Throwing would crash the process, because the code that
+ * makes such a write is not awaited.
+ */
+function warnOfLateWrite({ shape }: Write): void {
+  const message = `${shape.method}() on the table '${shape.table.schema.name}' was ignored, because its handler had already returned. Await all work before the handler returns.`
+  if (warned.has(message)) return
+  warned.add(message)
+  process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_LATE_WRITE' })
+}

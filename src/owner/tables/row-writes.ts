@@ -1,0 +1,203 @@
+/**
+ * Represents a single write by a table command's handler. Predicts the effect of the write on its row, and sends writes
+ * to the database.
+ */
+import type { Row, SqlValue } from '../../databases/contract.ts'
+import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
+import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
+
+export type WriteMethod = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
+
+/**
+ * The properties that all writes in one SQL statement share: table, method and columns. Among table commands that are
+ * applied together, writes with the same shape share one `WriteShape` object.
+ */
+export interface WriteShape {
+  readonly table: BoundTable
+  readonly method: WriteMethod
+  /** The columns for which the write supplies values, excluding the key columns. */
+  readonly columns: readonly ColumnSchema[]
+  /** The columns that the write overwrites if the row already exists. */
+  readonly set: readonly ColumnSchema[]
+  /** The columns that the write increments if the row already exists. */
+  readonly added: readonly ColumnSchema[]
+  readonly insertOnly: readonly string[]
+  readonly createsRows: boolean
+  /** True if the write deletes a row, or changes a column of a unique index or a foreign key. */
+  readonly isRelated: boolean
+  /** Non-null if the write has side effects that may change any row of any table. The value is the reason for the resulting fallback. */
+  readonly sideEffectFallback: Fallback | null
+  /** True if the write may be merged with other writes to its row, because the database does not need to see each intermediate version. */
+  readonly isMergeable: boolean
+}
+
+export interface Write {
+  readonly shape: WriteShape
+  /** The column values to write, including the key columns. */
+  readonly values: Row
+  /** The row's key, encoded as a string by `idOf`. */
+  readonly id: string | null
+}
+
+/**
+ * Caches each table's write shapes (combinations of a write method and columns) with the arguments that created them. A
+ * table has few shapes, so comparing the arguments is faster than building a lookup key.
+ */
+const shapes = new WeakMap<BoundTable, { shape: WriteShape; names: readonly string[]; add: readonly string[] }[]>()
+const none: readonly string[] = []
+
+/**
+ * Returns the shared `WriteShape` (table, method and columns) for a write to the columns `names`. `add` and
+ * `insertOnly` are the options of an upsert.
+ */
+export function shapeOf(table: BoundTable, method: WriteMethod, names: readonly string[], add = none, insertOnly = none): WriteShape {
+  const known = shapes.get(table) ?? []
+  for (const each of known) {
+    const { shape } = each
+    if (shape.method === method && areEqual(each.names, names) && areEqual(each.add, add) && areEqual(shape.insertOnly, insertOnly))
+      return shape
+  }
+  const shape = newShape(table, method, names, add, insertOnly)
+  known.push({ shape, names, add: [...add] })
+  shapes.set(table, known)
+  return shape
+}
+
+function areEqual(a: readonly string[], b: readonly string[]): boolean {
+  if (a.length !== b.length) return false
+  for (let index = 0; index < a.length; index++) if (a[index] !== b[index]) return false
+  return true
+}
+
+function newShape(
+  table: BoundTable,
+  method: WriteMethod,
+  names: readonly string[],
+  add: readonly string[],
+  insertOnly: readonly string[],
+): WriteShape {
+  const { schema, key } = table
+  const columns = names.filter((name) => !key.includes(name)).map((name) => schema.columns.get(name) as ColumnSchema)
+  const added = method === 'add' ? columns : columns.filter(({ name }) => add.includes(name))
+  const unchanged = [...add, ...insertOnly, ...schema.primaryKey]
+  const set = method === 'update' ? columns : method === 'upsert' ? columns.filter(({ name }) => !unchanged.includes(name)) : []
+  const isRelated = method === 'delete' || [...set, ...added].some((column) => column.isRelated)
+  const sideEffectFallback = table.anyWriteFallback ?? (isRelated ? table.relatedWriteFallback : null)
+  const isMergeable =
+    method !== 'insert' &&
+    !isRelated &&
+    sideEffectFallback === null &&
+    schema.sideEffects === null &&
+    !columns.some((each) => each.isChecked)
+  return {
+    table,
+    method,
+    columns,
+    set,
+    added,
+    insertOnly: [...insertOnly],
+    createsRows: method === 'insert' || method === 'upsert',
+    isRelated,
+    sideEffectFallback,
+    isMergeable,
+  }
+}
+
+/** Predicts the row's contents after the write. Returns null if the row does not exist afterwards. */
+export function rowAfter({ shape, values }: Write, before: PredictedRow | null): PredictedRow | null {
+  const { table, method } = shape
+  if (method === 'delete' || (before === null && !shape.createsRows)) return null
+  const row: Record<string, Predicted> = {}
+  if (before === null || method === 'insert') {
+    for (const column of table.schema.columns.values())
+      row[column.name] = Object.hasOwn(values, column.name) ? column.store(values[column.name] as SqlValue) : column.defaultValue
+  } else {
+    for (const name in before) row[name] = before[name] as Predicted
+    for (const column of shape.set) row[column.name] = column.store(values[column.name] as SqlValue)
+    for (const column of shape.added) row[column.name] = sumOf(column, before[column.name], values[column.name] as NonNull)
+  }
+  for (const name of table.computed) row[name] = unknown
+  return row
+}
+
+function sumOf(column: ColumnSchema, value: Predicted | undefined, amount: NonNull): Predicted {
+  const { store, arithmetic } = column.type
+  if (arithmetic === undefined || value === unknown || value === undefined) return unknown
+  const term = arithmetic.amount(amount)
+  if (term === unknown) return unknown
+  if (value === null) return null
+  const stored = store(value)
+  return stored === unknown ? unknown : column.store(arithmetic.sum(stored, term))
+}
+
+/** Returns true if the database is certain to accept every value of the write. */
+export function isCertain({ shape: { method, columns, added }, values }: Write): boolean {
+  const isAmount = ({ name, type }: ColumnSchema): boolean => (type.arithmetic?.amount(values[name] as NonNull) ?? unknown) !== unknown
+  return added.every(isAmount) && (method === 'add' || columns.every((column) => column.store(values[column.name] as SqlValue) !== unknown))
+}
+
+/**
+ * Returns the write to send for a row that did not exist when it was read, or null if nothing needs to be sent.
+ *
+ * A missing row is not locked, so another program may have inserted it since the read. The write must not change such a
+ * row. An upsert therefore becomes an insert. If the row exists by then, the insert fails and its command runs again.
+ */
+export function forAbsentRow(write: Write): Write | null {
+  const { shape, values, id } = write
+  if (shape.method === 'upsert') return { shape: shapeOf(shape.table, 'insert', Object.keys(values)), values, id }
+  return shape.method === 'insert' || !isCertain(write) ? write : null
+}
+
+/**
+ * Merges two writes to the same row into one equivalent write. Returns null if no single write has the same effect. For
+ * both writes, the database must be certain to accept the values (`isCertain`), and must not need to see each version
+ * of the row (`isMergeable`).
+ */
+export function mergeWrites(earlier: Write, later: Write): Write | null {
+  const { shape, id } = later
+  if (shape.method === 'update' && earlier.shape.method === 'update') {
+    if (shape === earlier.shape) return later
+    const values = { ...earlier.values, ...later.values }
+    return { shape: shapeOf(shape.table, 'update', Object.keys(values)), values, id }
+  }
+  if (shape !== earlier.shape) return null
+  const values = { ...earlier.values }
+  for (const { name } of shape.set) values[name] = later.values[name] as SqlValue
+  for (const { name, type } of shape.added) {
+    const { amount, sum } = type.arithmetic as NonNullable<typeof type.arithmetic>
+    const [a, b] = [amount(values[name] as NonNull) as NonNull, amount(later.values[name] as NonNull) as NonNull]
+    const both = amount(sum(a, b))
+    // Merge only amounts with the same sign. An intermediate sum can then be out of range only if the final sum is too.
+    if (both === unknown || Number(a) * Number(b) < 0) return null
+    values[name] = both
+  }
+  return { shape, values, id }
+}
+
+/** Sends writes that have the same shape to the database as one statement. */
+export function sendWrites({ table, method, added, insertOnly }: WriteShape, rows: readonly Row[]): Promise<unknown> {
+  const { database, key } = table
+  const { name } = table.schema
+  // If the key is an identity column, the database must accept the explicit ids that `nextId` generates.
+  const identity = { setsIdentity: key.length === 1 && table.schema.sequences?.has(key[0] as string) === true }
+  switch (method) {
+    case 'insert':
+      return database.insertMany(name, rows, { ...identity, onConflict: 'fail' })
+    case 'update':
+      return database.updateMany(name, key, rows)
+    case 'add':
+      return database.addMany(name, key, rows)
+    case 'upsert':
+      return database.upsertMany(name, key, rows, { ...identity, add: added.map((column) => column.name), insertOnly })
+    case 'delete':
+      return database.deleteIn(name, ...asArguments(key, rows))
+  }
+}
+
+/** Converts rows to the column and value arguments that `selectIn` and `deleteIn` expect. */
+export function asArguments(columns: readonly string[], rows: readonly Row[]): [string | readonly string[], SqlValue[] | SqlValue[][]] {
+  const [only] = columns
+  if (only !== undefined && columns.length === 1) return [only, rows.map((row) => row[only] as SqlValue)]
+  return [columns, rows.map((row) => columns.map((name) => row[name] as SqlValue))]
+}

@@ -1,0 +1,224 @@
+/**
+ * Applies a segment (a group of table commands from one batch) together, with the same results as if the commands ran
+ * one at a time. Aria (Lu et al., VLDB 2020) and Block-STM use the same idea.
+ *
+ *   speculate  All handlers run concurrently against the row cache. Their reads share one statement per table
+ *              in each wave. A wave is one round trip to the database.
+ *   validate   In order, each command keeps its result if the rows that it read are unchanged. Otherwise it runs again,
+ *              usually from memory. The writes of an accepted command go into the cache and its write log.
+ *   flush      The caller sends the write log. No result is final until the database has accepted those writes.
+ */
+import { setMaxListeners } from 'node:events'
+import { handlerTimeoutError } from '../../app/user-code-timeout.ts'
+import { ioTimeout } from '../../std/async/io-timeout.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import type { Command } from '../command.ts'
+import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
+import { RowCache } from './row-cache.ts'
+import { SpeculativeRun } from './speculative-handler-run.ts'
+
+/**
+ * Table commands that are applied together first run concurrently and speculatively. If a handler must be rerun and
+ * then reads different rows, the remaining commands may run speculatively again. This is the maximum number of such
+ * repeats per group of commands.
+ */
+const respeculationsMax = 2
+/**
+ * The limit on table calls plus found rows, summed over all handlers that run together. It bounds their memory use.
+ * Handlers that exceed it are interrupted, and rerun one at a time.
+ */
+const sharedWorkMax = 200_000
+/**
+ * A segment (a group of table commands that are applied together) ends after this many writes or milliseconds. This
+ * bounds its list of recorded writes, and the time for which its transaction is idle.
+ */
+const segmentWritesMax = 200_000
+const segmentMsMax = 2_000
+/**
+ * How long handlers may block the event loop while their reads are served from the row cache, in milliseconds. During
+ * that time, they delay timers such as the node's heartbeat.
+ */
+const blockingMsMax = 50
+
+export interface SegmentHost {
+  readonly costs: CostAccounting
+  timeoutMsOf(command: Command): number
+  /** Calls the command's handler with the table objects of this speculative execution. */
+  call(run: SpeculativeRun, signal: AbortSignal): unknown
+  /** Called before a handler starts or continues. */
+  heartbeat(): void
+  /** True if the command must wait for an earlier command of its key. */
+  skips(command: Command): boolean
+  mustRunAlone(command: Command, fallback: Fallback): void
+  /**
+   * Records the result of one execution of the command's handler, unless doing so shows that the command needs a
+   * fallback (`run.fallback`). Returns true if the handler has accepted the command.
+   */
+  settle(command: Command, run: SpeculativeRun): boolean
+  /** Sends statements in one round trip, and waits for them until the timeout. */
+  roundTrip(start: () => Promise<void>): Promise<void>
+}
+
+/** If called after an `await`, resolves once all pending promise callbacks have run. It does not yield to the event loop. */
+const handlersIdle = (): Promise<void> => new Promise((resolve) => process.nextTick(resolve))
+/** Awaiting this promise lets the promise callbacks that are already queued run first. */
+const nextMicrotask = Promise.resolve()
+
+export class TableSegment {
+  readonly cache = new RowCache()
+  readonly #host: SegmentHost
+  /**
+   * The abort controllers for command handlers, keyed by timeout. Handlers with the same timeout share a signal until
+   * it aborts, because creating a signal costs as much as running a handler whose rows are all cached.
+   */
+  readonly #controllers = new Map<number, AbortController>()
+  #waves = 0
+  #respeculations = 0
+  #yieldAt = performance.now() + blockingMsMax
+  #resolveWait: (() => void) | null = null
+  readonly #wake = (): void => this.#resolveWait?.()
+
+  constructor(host: SegmentHost) {
+    this.#host = host
+  }
+
+  /**
+   * Applies the table commands in order as one group (a segment), and returns how many were handled. The remaining
+   * commands must be applied in another segment.
+   */
+  async apply(commands: readonly Command[]): Promise<number> {
+    const host = this.#host
+    const endAt = performance.now() + segmentMsMax
+    const runs: (SpeculativeRun | null)[] = await this.#runTogether(commands)
+    for (const [index, command] of commands.entries()) {
+      if (index > 0 && (this.cache.writeCount > segmentWritesMax || performance.now() > endAt)) return index
+      if (host.skips(command)) continue
+      let run = runs[index] as SpeculativeRun
+      runs[index] = null
+      let tookOtherPath = false
+      // A handler that hit a time or work limit while it shared that limit with other commands' handlers is not blamed. It is rerun alone.
+      let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
+      for (; ; isValid = true) {
+        if (!isValid || run.fallback?.reason === 'unknown-value') {
+          const cause = this.#prepareRerun(run, isValid)
+          const waves = this.#waves
+          run = (await this.#runTogether([command]))[0] as SpeculativeRun
+          if (this.#waves > waves) host.costs.recordFallback(command, cause ?? { reason: 'dependent-read', table: null, detail: null })
+          tookOtherPath ||= this.#waves > waves && cause === null
+        }
+        if (run.fallback === null && host.settle(command, run))
+          for (const write of run.writes) this.cache.commit(write, command.entry.position)
+        if (run.fallback?.reason !== 'unknown-value') break
+      }
+      if (run.fallback !== null) {
+        host.mustRunAlone(command, run.fallback)
+        return index
+      }
+      if (tookOtherPath && this.#respeculations++ < respeculationsMax) await this.#speculateAgain(commands, runs, index + 1)
+    }
+    return commands.length
+  }
+
+  /**
+   * Requests all rows that the previous execution of the command's handler read, so that the next round trip loads
+   * them. Returns the reason why some of these rows are not cached, or null if all are cached.
+   */
+  #prepareRerun(last: SpeculativeRun, isValid: boolean): Fallback | null {
+    if (isValid) this.cache.evictUnknown()
+    if (last.requestReadsAgain()) return null
+    return isValid ? last.fallback : this.cache.lastEvictionReason
+  }
+
+  async #speculateAgain(commands: readonly Command[], runs: (SpeculativeRun | null)[], from: number): Promise<void> {
+    const stale = [...runs.keys()].filter((index) => index >= from && !runs[index]?.isCurrent)
+    const again = await this.#runTogether(stale.map((index) => commands[index] as Command))
+    for (const [position, index] of stale.entries()) runs[index] = again[position] as SpeculativeRun
+  }
+
+  /** Resolves when every run has ended, and no statement is in flight. */
+  async #runTogether(commands: readonly Command[]): Promise<SpeculativeRun[]> {
+    const host = this.#host
+    const budget = { work: commands.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
+    const runs = commands.map((command) => new SpeculativeRun(command, this.cache, budget, this.#wake))
+    const firstWave = this.#waves
+    // Most handlers read only cached rows, so the timeout timers start only when the handlers have to wait or take long.
+    let stopTimers: (() => void)[] | null = null
+    let active = runs
+    try {
+      for (;;) {
+        for (let runnable = active; runnable.length > 0; ) {
+          const resumed: SpeculativeRun[] = []
+          for (const run of runnable) {
+            if (!this.#resume(run)) continue
+            resumed.push(run)
+            // Let this handler compute before the next handler resumes, so that heartbeats and costs are attributed to the right command.
+            await nextMicrotask
+            if (host.costs.charge([run]) < this.#yieldAt) continue
+            stopTimers ??= this.#startTimers(runs)
+            await new Promise(setImmediate)
+            this.#yieldAt = performance.now() + blockingMsMax
+          }
+          // Wait one microtask, because a handler's promise settles one microtask after the handler has returned.
+          await nextMicrotask
+          runnable = resumed.filter((run) => !run.isOver)
+          if (runnable.length === 0) break
+          await handlersIdle()
+          host.costs.charge(runnable)
+        }
+        active = active.filter((run) => !run.isOver)
+        const { needsWave } = this.cache
+        if (active.length === 0 && !needsWave) return runs
+        const reading = active.filter((run) => run.hasPendingReads)
+        const isWave = reading.length > 0 || needsWave
+        // Do not start the handlers' timeouts during their first round trip to the database. That round trip also sends the
+        // writes of earlier commands, whose time must not count against these handlers.
+        if (!isWave || this.#waves > firstWave) stopTimers ??= this.#startTimers(runs)
+        if (isWave) {
+          this.#waves += 1
+          await host.roundTrip(() => this.cache.load())
+        } else {
+          await new Promise<void>((resolve) => (this.#resolveWait = resolve))
+          await handlersIdle()
+        }
+        host.costs.charge(reading.length > 0 ? reading : isWave ? runs : active, !isWave)
+      }
+    } finally {
+      this.#resolveWait = null
+      for (const stop of stopTimers ?? []) stop()
+      for (const run of active) run.fail(null)
+      this.cache.clearRequested()
+    }
+  }
+
+  /** Starts the handler, or resolves its pending reads. Returns false if the handler has ended or must wait. */
+  #resume(run: SpeculativeRun): boolean {
+    if (run.isOver) return false
+    this.#host.heartbeat()
+    if (run.submitted !== null) return run.resolveReads()
+    run.start(() => this.#host.call(run, this.#controllerOf(this.#host.timeoutMsOf(run.command)).signal))
+    return true
+  }
+
+  #controllerOf(timeoutMs: number): AbortController {
+    let controller = this.#controllers.get(timeoutMs)
+    if (controller === undefined) {
+      controller = new AbortController()
+      setMaxListeners(0, controller.signal)
+      this.#controllers.set(timeoutMs, controller)
+    }
+    return controller
+  }
+
+  #startTimers(runs: readonly SpeculativeRun[]): (() => void)[] {
+    return [...groupBy(runs, ({ command }) => this.#host.timeoutMsOf(command))].map(([ms, timed]) =>
+      ioTimeout(ms, () => {
+        const timeoutOf = ({ entry }: SpeculativeRun): Error => handlerTimeoutError(`run of command '${entry.command}'`, ms)
+        const timedOut = timed.filter((run) => !run.isOver)
+        for (const run of timedOut) run.interrupt(timeoutOf(run))
+        if (timedOut[0] === undefined) return
+        this.#controllerOf(ms).abort(timeoutOf(timedOut[0]))
+        this.#controllers.delete(ms)
+      }),
+    )
+  }
+}

@@ -1,0 +1,237 @@
+/**
+ * One execution of one table command's handler against the row cache. The execution buffers its writes privately, and
+ * records its reads. Its result is used only if the rows that it read are still unchanged when the results are checked
+ * in command order.
+ *
+ * Reads are resolved in rounds. Once the handler is idle, all pending reads are resolved together, in the order of the
+ * calls. The handler's steps therefore interleave in the same way whether its rows come from memory or from the
+ * database.
+ */
+import type { Submitted } from '../../app/command.ts'
+import type { Row } from '../../databases/contract.ts'
+import { type Predicted, unknown } from '../../databases/table-contract.ts'
+import { isDate } from '../../std/date.ts'
+import type { Command } from '../command.ts'
+import type { Fallback } from '../costs/handler-time-accounting.ts'
+import { TableAccess } from './handler-run-base.ts'
+import { sortByKey } from './unbatched-access.ts'
+import { findRowsMax, tooManyRows } from './table-handle.ts'
+import { type BoundTable, idOf, type PredictedRow } from './declared-table-registry.ts'
+import { type LookupResult, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, type RowCache, reservationOf } from './row-cache.ts'
+import { rowAfter, type Write } from './row-writes.ts'
+
+interface Read {
+  readonly lookup: Lookup
+  /** How many table writes the command's handler had made before this read. */
+  readonly writeCount: number
+  /** Set to null once the read is resolved, so that the handler's copies of the rows can be freed. */
+  resolve: ((value: unknown) => void) | null
+  found: LookupResult | undefined
+}
+
+export class SpeculativeRun extends TableAccess {
+  readonly command: Command
+  readonly entry: Command['entry']
+  /** The command as it was passed to the handler. Null until the handler has been called. */
+  submitted: Submitted<unknown> | null = null
+  readonly writes: Write[] = []
+  /** Set if the handler needs a value that only the database knows. The result of this execution of the handler is then discarded. */
+  fallback: Fallback | null = null
+  /** True if the handler timed out, or if the handlers that started together exceeded their shared limit on table calls and rows found. */
+  wasInterrupted = false
+  readonly #budget: { work: number }
+  readonly #cache: RowCache
+  readonly #wake: () => void
+  readonly #reads: Read[] = []
+  /** The number of the handler's reads that have been resolved. All reads from this index onwards are pending. */
+  #resolvedCount = 0
+  #idCalls = 0
+  #result: unknown
+  #hasFailed = false
+
+  /**
+   * `budget` limits the total work of the table reads and writes of all handlers that start together. `wake` is called
+   * when this handler ends or starts a read.
+   */
+  constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
+    super()
+    this.#budget = budget
+    this.command = command
+    this.entry = command.entry
+    this.#cache = cache
+    this.#wake = wake
+  }
+
+  get hasPendingReads(): boolean {
+    return this.#resolvedCount < this.#reads.length
+  }
+
+  get isCurrent(): boolean {
+    for (const { lookup, found } of this.#reads) if (found !== undefined && this.#cache.peek(lookup) !== found) return false
+    return true
+  }
+
+  /** Returns what the handler returned, or throws what it threw. */
+  result(): unknown {
+    if (this.#hasFailed) throw this.#result
+    return this.#result
+  }
+
+  /** Asks the row cache again for all rows that this execution of the handler has read. Returns true if all of them are cached. */
+  requestReadsAgain(): boolean {
+    let isCached = true
+    for (const { lookup } of this.#reads) isCached = this.#cache.request(lookup) && isCached
+    return isCached
+  }
+
+  /**
+   * Resolves the handler's pending reads from the row cache and returns true. If rows are missing, asks the cache to
+   * fetch them and returns false.
+   */
+  resolveReads(): boolean {
+    const reads = this.#reads
+    let isResolvable = this.hasPendingReads
+    for (let index = this.#resolvedCount; index < reads.length; index++) {
+      const { lookup } = reads[index] as Read
+      if (!this.#cache.request(lookup) && this.#cache.guess(lookup) === undefined) isResolvable = false
+    }
+    if (!isResolvable) return false
+    while (!this.isOver && this.#resolvedCount < reads.length) {
+      const read = reads[this.#resolvedCount++] as Read
+      read.found = this.#cache.guess(read.lookup) ?? this.#cache.peek(read.lookup)
+      const value = this.#valueOf(read)
+      if (!this.isOver) this.recordResult(read.lookup, read.writeCount, value)
+      if (!this.isOver) read.resolve?.(value)
+      read.resolve = null
+    }
+    return true
+  }
+
+  interrupt(error: Error | null): void {
+    if (this.isOver) return
+    this.wasInterrupted = true
+    this.fail(error)
+  }
+
+  get(table: BoundTable, where: Row): Promise<unknown> {
+    return this.#read({ kind: 'get', table, where, columns: table.key, id: idOf(table, table.key, where) })
+  }
+
+  find(table: BoundTable, where: Row): Promise<unknown> {
+    return this.#read(findLookup(table, where))
+  }
+
+  nextId(table: BoundTable): Promise<unknown> {
+    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.entry.position, this.#idCalls++) })
+  }
+
+  protected override spend(work: number): void {
+    this.#budget.work -= work
+    if (this.#budget.work < 0) this.interrupt(null)
+  }
+
+  protected accept(write: Write): void {
+    this.writes.push(write)
+  }
+
+  protected ended(result: unknown, hasFailed: boolean): void {
+    this.#result = result
+    this.#hasFailed = hasFailed
+    if (hasFailed) this.writes.length = 0
+    this.#wake()
+  }
+
+  #read(lookup: Lookup): Promise<unknown> {
+    return new Promise((resolve) => {
+      if (this.isOver) return
+      this.#reads.push({ lookup, writeCount: this.writeCount, resolve, found: undefined })
+      this.#wake()
+    })
+  }
+
+  #valueOf({ lookup, writeCount, found }: Read): unknown {
+    const { kind, table, where } = lookup
+    const own: Write[] = []
+    for (let index = 0; index < writeCount; index++) {
+      const write = this.writes[index] as Write
+      const isOnTable = write.shape.table === table
+      if (write.shape.sideEffectFallback !== null || (isOnTable && (write.id === null || lookup.id === null)))
+        return this.#fallBack('own-write', write.shape.table)
+      if (isOnTable && (kind !== 'get' || write.id === lookup.id)) own.push(write)
+    }
+    if (kind === 'id')
+      return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found))
+        ? found
+        : this.#fallBack('own-write', table)
+    if (kind === 'get') {
+      let row = found as PredictedRow | null
+      for (const write of own) row = rowAfter(write, row)
+      return row === null ? null : this.#copyOf(table, row)
+    }
+    const stored = found as readonly PredictedRow[]
+    const rows = own.length === 0 || stored.length > findRowsMax ? stored : this.#withOwnWrites(lookup, stored, own)
+    if (rows === null) return this.#fallBack('own-write', table)
+    return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
+  }
+
+  /**
+   * Returns true if the write cannot collide with `id`, the id that was reserved for a `nextId` call: the write creates
+   * no row, or a row with a lower key. Without a database sequence, a reserved id is only known to be higher than the
+   * keys of stored rows. It may collide with rows that the same handler has inserted.
+   */
+  #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
+    return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)
+  }
+
+  /**
+   * Applies the writes that this execution of the handler has buffered to the result of a `find`. Returns null if the
+   * result depends on a row that was not read.
+   */
+  #withOwnWrites({ table, columns, id }: Lookup, stored: readonly PredictedRow[], own: readonly Write[]): PredictedRow[] | null {
+    const rows = new Map<string | null, PredictedRow | null>(stored.map((row) => [idOf(table, table.key, row), row]))
+    for (const write of own) {
+      const before = rows.get(write.id)
+      const { method } = write.shape
+      if (before !== undefined || method === 'insert' || method === 'delete') rows.set(write.id, rowAfter(write, before ?? null))
+      else if (mayMove(write, columns)) return null
+    }
+    const matches = [...rows.values()].map((row) => ({ row, id: matchIdOf(table, columns, row) }))
+    if (rows.has(null) || matches.some((match) => match.id === null)) return null
+    return sortByKey(
+      matches.flatMap((match) => (match.id === id ? [match.row as PredictedRow] : [])),
+      table.key,
+    )
+  }
+
+  /**
+   * Returns a frozen row for the handler. An immutable row is shared between handlers, and any other row is copied. In
+   * the copy, a column whose value only the database knows gets a getter, so that only a handler that reads this column
+   * needs a fallback.
+   */
+  #copyOf(table: BoundTable, row: PredictedRow): PredictedRow {
+    let isImmutable = true
+    for (const name in row) isImmutable &&= row[name] === null || (typeof row[name] !== 'object' && row[name] !== unknown)
+    if (isImmutable) return Object.freeze(row)
+    const copy = Object.assign<Record<string, Predicted>, PredictedRow>({}, row)
+    for (const name in copy) {
+      const value = copy[name]
+      if (value === unknown) Object.defineProperty(copy, name, { enumerable: true, get: () => this.#onUnknownColumnRead(table, name) })
+      else if (typeof value === 'object' && value !== null) copy[name] = isDate(value) ? new Date(value) : value.slice()
+    }
+    return Object.freeze(copy)
+  }
+
+  #onUnknownColumnRead(table: BoundTable, column: string): never {
+    const isFromOtherCommands = this.#reads.some(
+      ({ lookup, found }) => lookup.kind !== 'id' && [found ?? null].flat().some((row) => hasUnknown(row as PredictedRow)),
+    )
+    throw this.#fallBack(isFromOtherCommands ? 'unknown-value' : 'own-write', table, column)
+  }
+
+  #fallBack(reason: Fallback['reason'], table: BoundTable, column: string | null = null): Error {
+    this.fallback ??= { reason, table: table.schema.name, detail: column }
+    const error = new Error('Headrace stops this run of the handler, and runs it again with rows from the database.')
+    this.fail(error)
+    return error
+  }
+}

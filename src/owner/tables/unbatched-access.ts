@@ -1,0 +1,131 @@
+/**
+ * Accesses tables without batching, so each call is one statement. Queries use this access, and so does a command that
+ * runs alone under a savepoint.
+ */
+import type { Tables } from '../../app/table.ts'
+import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
+import { TableAccess, type ReadCall } from './handler-run-base.ts'
+import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
+import type { Binding, BoundTable, PredictedRow } from './declared-table-registry.ts'
+import { asArguments, sendWrites, type Write } from './row-writes.ts'
+
+export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
+  readonly database: ReadDatabase
+  readonly schema: { readonly name: string }
+}
+
+/** Reads the rows that match any condition in `wheres`. All conditions must name the same columns. */
+export function select({ database, schema, isWritable }: ReadTable, wheres: readonly Row[], limit?: number): Promise<Row[]> {
+  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit }
+  return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
+}
+
+/** Sorts the result of `find`. The order depends neither on a collation nor on whether the rows came from memory. */
+export function sortByKey<R extends PredictedRow>(rows: R[], key: readonly string[]): R[] {
+  const comparable = (value: unknown): string => (value instanceof Uint8Array ? Buffer.from(value).toString('hex') : (value as string))
+  return rows.sort((a, b) => {
+    for (const name of key) {
+      const [left, right] = [comparable(a[name]), comparable(b[name])]
+      if (left < right) return -1
+      if (left > right) return 1
+    }
+    return 0
+  })
+}
+
+/** Converts an id to the type that the database returns: a number if it is a safe integer, and otherwise a bigint. */
+export const idValue = (id: bigint): SqlValue => (id <= Number.MAX_SAFE_INTEGER ? Number(id) : id)
+
+const directReader: TableReader<ReadTable> = {
+  async get(table, key) {
+    const [row] = await select(table, [key])
+    return row === undefined ? null : Object.freeze(row)
+  },
+  async find(table, where) {
+    const rows = await select(table, [where], findRowsMax + 1)
+    if (rows.length > findRowsMax) throw tooManyRows(table.schema.name, where)
+    return sortByKey(rows, table.key).map((row) => Object.freeze(row))
+  },
+}
+
+/** Creates the read-only table handles for a query. */
+export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDatabase): Record<string, unknown> {
+  const handles = Object.entries(tables).map(([name, declared]) => {
+    const table: ReadTable = { database: databaseOf(declared.database.name), schema: declared, key: declared.keyColumns, isWritable: false }
+    return [name, new ReadHandle(declared, null, table, directReader)]
+  })
+  return Object.fromEntries(handles)
+}
+
+/** Calls a handler and sends each of its writes immediately. The batch records a failed write, so the handler never sees that error. */
+export function runDirectly<T>(bindings: readonly Binding[], handler: (tables: object) => Promise<T> | T): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const access = new DirectAccess(resolve as (result: unknown) => void, reject)
+    access.start(() => handler(tablesOf(bindings, access)))
+  })
+}
+
+class DirectAccess extends TableAccess {
+  readonly #resolve: (result: unknown) => void
+  readonly #reject: (error: unknown) => void
+  readonly #lastIds = new Map<BoundTable, Promise<bigint>>()
+  #pendingReads = 0
+
+  constructor(resolve: (result: unknown) => void, reject: (error: unknown) => void) {
+    super()
+    this.#resolve = resolve
+    this.#reject = reject
+  }
+
+  get hasPendingReads(): boolean {
+    return this.#pendingReads > 0
+  }
+
+  get(table: BoundTable, key: Row): Promise<unknown> {
+    return this.#read({ kind: 'get', table, where: key }, () => directReader.get(table, key))
+  }
+
+  find(table: BoundTable, where: Row): Promise<unknown> {
+    return this.#read({ kind: 'find', table, where }, () => directReader.find(table, where))
+  }
+
+  nextId(table: BoundTable): Promise<unknown> {
+    return this.#read({ kind: 'id', table, where: {} }, () => {
+      const { catalog, database, schema, key } = table
+      const reserve = async (above: bigint): Promise<bigint> =>
+        this.isOver ? above : ((await catalog.nextIds(database, schema, key[0] as string, 1, above))[0] as bigint)
+      const id = this.#lastIds.get(table)?.then(reserve) ?? reserve(0n)
+      this.#lastIds.set(table, id)
+      return id.then(idValue)
+    })
+  }
+
+  protected accept({ shape, values }: Write): void {
+    sendWrites(shape, [values]).catch(() => undefined)
+  }
+
+  protected ended(result: unknown, hasFailed: boolean): void {
+    if (hasFailed) this.#reject(result)
+    else this.#resolve(result)
+  }
+
+  /**
+   * A failed read terminates this execution of the handler, as it does for batched handlers. So the handler cannot
+   * catch the error and go on to accept or reject the command.
+   */
+  #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
+    return new Promise((resolve) => {
+      if (this.isOver) return
+      const { writeCount } = this
+      this.#pendingReads += 1
+      read().then(
+        (value) => {
+          this.#pendingReads -= 1
+          this.recordResult(call, writeCount, value)
+          if (!this.isOver) resolve(value)
+        },
+        (error: unknown) => this.fail(error),
+      )
+    })
+  }
+}

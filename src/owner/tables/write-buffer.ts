@@ -1,0 +1,174 @@
+/**
+ * Buffers the unsent writes of accepted commands, in order. To save statements, the log merges writes to the same row,
+ * and moves a write into an earlier statement of the same shape (the same table, method and columns). It does so only
+ * if the database cannot observe the difference: the same rows must result, and a write that the database would refuse
+ * in its original position must still be refused.
+ */
+import type { Row } from '../../databases/contract.ts'
+import { type Predicted, unknown } from '../../databases/table-contract.ts'
+import { type BoundTable, idOf, type ForeignKeyLink } from './declared-table-registry.ts'
+import { isCertain, mergeWrites, type WriteShape, sendWrites, type Write } from './row-writes.ts'
+
+export class WriteLog {
+  #writes: Write[] = []
+  /** The index of each row's last write, keyed by table and row id. A row is listed only if a later write may be merged into that write. */
+  readonly #mergeable = new Map<BoundTable, Map<string, number>>()
+
+  push(write: Write): void {
+    const { shape, id } = write
+    if (shape.sideEffectFallback !== null) this.#mergeable.clear()
+    const indexes = entryOf(this.#mergeable, shape.table, () => new Map<string, number>())
+    if (id === null) indexes.clear()
+    else if (!shape.isMergeable || !isCertain(write)) indexes.delete(id)
+    else {
+      const index = indexes.get(id)
+      const both = index === undefined ? null : mergeWrites(this.#writes[index] as Write, write)
+      if (both !== null) {
+        this.#writes[index as number] = both
+        return
+      }
+      indexes.set(id, this.#writes.length)
+    }
+    this.#writes.push(write)
+  }
+
+  /**
+   * Starts the statements for all buffered writes at once, and empties the buffer. A database runs the statements in
+   * the order in which they were started.
+   */
+  send(): Promise<unknown>[] {
+    const plan = new StatementPlan()
+    for (const write of this.#writes) plan.add(write)
+    this.#writes = []
+    this.#mergeable.clear()
+    return plan.statements.map(({ shape, rows }) => sendWrites(shape, rows))
+  }
+}
+
+export function entryOf<K, V>(map: Map<K, V>, key: K, create: () => V): V {
+  let value = map.get(key)
+  if (value === undefined) {
+    value = create()
+    map.set(key, value)
+  }
+  return value
+}
+
+/** Tracks the last statement that used each row id. A null id stands for an unknown row, so it is treated as equal to every other id. */
+class LastUse {
+  any = -1
+  #ofNull = -1
+  readonly #byId = new Map<string, number>()
+
+  of(id: string | null): number {
+    return id === null ? this.any : Math.max(this.#ofNull, this.#byId.get(id) ?? -1)
+  }
+
+  note(id: string | null, statement: number): void {
+    this.any = Math.max(this.any, statement)
+    if (id === null) this.#ofNull = Math.max(this.#ofNull, statement)
+    else this.#byId.set(id, Math.max(statement, this.#byId.get(id) ?? -1))
+  }
+}
+
+/** Tracks the last statements that wrote to a table. */
+class TableUse {
+  readonly rows = new LastUse()
+  created = -1
+  related = -1
+}
+
+/**
+ * Describes how a new row takes part in a foreign key, as parent or as child. `id` is the value of the parent key. The
+ * row must be written after any statement that uses the same `id` in the foreign key's other table.
+ */
+interface Reference {
+  readonly own: LastUse
+  readonly other: LastUse
+  readonly id: string | null
+}
+
+/**
+ * Groups writes into statements. Each write is added to the last statement with the same table, method and columns. If
+ * the write must run after that statement or after a later one, it starts a new statement instead.
+ */
+class StatementPlan {
+  readonly statements: { readonly shape: WriteShape; readonly rows: Row[] }[] = []
+  readonly #lastOfShape = new Map<WriteShape, number>()
+  readonly #tables = new Map<BoundTable, TableUse>()
+  readonly #links = new Map<ForeignKeyLink, { readonly child: LastUse; readonly parent: LastUse }>()
+  /**
+   * The index of the last buffered statement whose side effects could change any row of any table. No later write may
+   * be moved before that statement.
+   */
+  #barrier = -1
+
+  add(write: Write): void {
+    const { shape, values, id } = write
+    const references = shape.createsRows ? this.#referencesOf(write) : []
+    let index = this.#lastOfShape.get(shape) ?? -1
+    let after = this.#mustFollow(write, index)
+    for (const reference of references) after = Math.max(after, reference.other.of(reference.id))
+    if (index <= after) {
+      index = this.statements.push({ shape, rows: [] }) - 1
+      this.#lastOfShape.set(shape, index)
+    }
+    this.statements[index]?.rows.push(values)
+    const use = this.#useOf(shape.table)
+    use.rows.note(id, index)
+    if (shape.createsRows) use.created = index
+    if (shape.isRelated) use.related = index
+    if (shape.sideEffectFallback !== null) this.#barrier = index
+    for (const reference of references) reference.own.note(reference.id, index)
+  }
+
+  /**
+   * Returns the index of the last statement that must run before this write. `candidate` is the index of the last
+   * statement with the same shape as the write.
+   */
+  #mustFollow({ shape, id }: Write, candidate: number): number {
+    if (shape.sideEffectFallback !== null) return this.statements.length - 1
+    const { table, method, createsRows, isRelated } = shape
+    const own = this.#useOf(table)
+    // Two inserts with the same key fail whether or not they share a statement, so they need not be separated.
+    let after = Math.max(this.#barrier, method === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
+    if (!createsRows && !isRelated) return after
+    // Writes that create rows keep their order, because the database may assign sequential numbers to the new rows. Deletes
+    // cannot conflict with each other, so they may share a statement.
+    if (isRelated || own.created !== candidate) after = Math.max(after, own.created)
+    if (method !== 'delete' || own.related !== candidate) after = Math.max(after, own.related)
+    for (const { child, parent } of table.links) {
+      const other = this.#useOf(child === table ? parent : child)
+      after = Math.max(after, other.related, isRelated ? other.created : -1)
+    }
+    return after
+  }
+
+  #referencesOf({ shape: { table }, values }: Write): Reference[] {
+    const references: Reference[] = []
+    for (const link of table.links) {
+      const { child, parent } = entryOf(this.#links, link, () => ({ child: new LastUse(), parent: new LastUse() }))
+      if (link.parent === table) references.push({ own: parent, other: child, id: idOf(table, link.parentColumns, values) })
+      const wanted = link.child === table ? parentKeyOf(link, values) : null
+      if (wanted !== null) references.push({ own: child, other: parent, id: idOf(link.parent, link.parentColumns, wanted) })
+    }
+    return references
+  }
+
+  #useOf(table: BoundTable): TableUse {
+    return entryOf(this.#tables, table, () => new TableUse())
+  }
+}
+
+/** Returns the key of the parent row that a new child row refers to, or null if the row refers to no parent. */
+function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, values: Row): Record<string, Predicted> | null {
+  const key: Record<string, Predicted> = {}
+  for (const [index, name] of columns.entries()) {
+    const column = child.computed.includes(name) ? undefined : child.schema.columns.get(name)
+    const value = values[name]
+    const stored = column === undefined ? unknown : value === undefined ? column.defaultValue : column.store(value)
+    if (stored === null) return null
+    key[parentColumns[index] ?? ''] = stored
+  }
+  return key
+}

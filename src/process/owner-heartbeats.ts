@@ -1,0 +1,229 @@
+/**
+ * Records the owner process's activity in two heartbeat files: one for the batch that it applies, and one for the
+ * messages that it validates. After a crash, the next owner uses the last heartbeats to determine which commands may
+ * have caused the crash.
+ *
+ * App code can also run outside any call from Headrace, such as after an `await` in a schema, or in a timer. So a
+ * heartbeat deadline always applies, although it is long while the process is idle. After a crash, the next owner also
+ * tracks the validation of resent messages across `await` (see `async-validation-tracker.ts`).
+ */
+import type { Definition } from '../app/definition.ts'
+import type { BatchObserver, Caller, PreviousOwner } from '../link/contract.ts'
+import { type ValidationTracker, trackValidation, type PreviousOwnerMessages } from '../link/input-validation-tracker.ts'
+import type { QueueWatch } from '../owner/command-queue/poison-messages.ts'
+import type { ExitInfo } from './child-supervisor.ts'
+import { AsyncTracker } from './async-validation-tracker.ts'
+import { phases, type MessageRef, HeartbeatWriter } from './heartbeat-file.ts'
+
+/**
+ * How long the event loop may be blocked in addition to the longest handler timeout, in milliseconds. A commit blocks
+ * the event loop for as long as the disk needs.
+ */
+const blockedMsMax = 60_000
+/**
+ * Consecutive command validations write only one heartbeat for the process supervisor within this time, in
+ * milliseconds. This is less than the supervisor's grace period for a late heartbeat.
+ */
+const heartbeatSharedMs = 20
+/**
+ * After a crash, the owner also watches for hangs in each asynchronous step of an input validation (the code after each
+ * `await`). A step may take as long as the longest handler timeout plus this margin, in milliseconds. The margin covers
+ * the owner's own work that runs directly after the step.
+ */
+const stepSlackMs = 5_000
+/** The maximum number of messages that are remembered as having crashed an owner process. */
+const crashCausesMax = 1_000
+
+export interface PreviousMessageRefs {
+  readonly inBatch: readonly MessageRef[]
+  readonly checked: readonly MessageRef[]
+  /**
+   * The messages whose validation has crashed any owner process of this node. The list is carried across restarts,
+   * because the next owner may crash on another message before it has refused these messages.
+   */
+  readonly guilty: readonly MessageRef[]
+  /**
+   * True if the previous owner was not killed externally. In that case, the app's code for validating a command may
+   * have crashed that owner after an `await`.
+   */
+  readonly endedItself: boolean
+}
+
+export class OwnerActivity implements BatchObserver, ValidationTracker {
+  readonly queue: QueueWatch
+  readonly #batchHeartbeat: HeartbeatWriter
+  readonly #validationHeartbeat: HeartbeatWriter
+  readonly #validationMs: number
+  readonly #blockedMs: number
+  /** The timeouts of the commands that are allowed more time than the default validation timeout (`#validationMs`), by command name. */
+  readonly #longerTimeouts = new Map<string, number>()
+  /**
+   * The time of the last heartbeat that told the supervisor process that messages are being validated, and the timeout
+   * that this heartbeat declared for the validation.
+   */
+  #heartbeatAt = 0
+  #heartbeatTimeoutMs = 0
+  #asyncTracker: AsyncTracker | null = null
+  #lastTickAt = performance.now()
+  #firstTickAt: number | null = null
+  #flush: () => void = () => {}
+
+  constructor(
+    files: { readonly batchHeartbeatFile: string; readonly validationHeartbeatFile: string },
+    { options, commands }: Definition,
+    past: PreviousMessageRefs | undefined,
+  ) {
+    this.#batchHeartbeat = new HeartbeatWriter(files.batchHeartbeatFile)
+    this.#validationHeartbeat = new HeartbeatWriter(files.validationHeartbeatFile)
+    this.#validationMs = options.handlerTimeoutMs
+    for (const [name, command] of commands) {
+      const { timeoutMs = 0 } = command.options
+      if (timeoutMs > this.#validationMs) this.#longerTimeouts.set(name, timeoutMs)
+    }
+    const longestMs = Math.max(this.#validationMs, ...this.#longerTimeouts.values())
+    this.#blockedMs = blockedMsMax + longestMs
+    if (past?.endedItself === true) this.#startAsyncTracking(longestMs + stepSlackMs)
+    const guilty = new Set(past?.guilty.map(nameOf))
+    const suspects = new Set(past?.inBatch.map(nameOf))
+    this.queue = {
+      checking: ([client, number], command, check) =>
+        trackValidation(this, client, [number], () => {
+          this.nextInput(command)
+          return check()
+        }),
+      crashedValidation: (sent) => guilty.has(nameOf(sent)),
+      isSuspect: (sent) => suspects.size > 0 && suspects.delete(nameOf(sent)),
+    }
+  }
+
+  #startAsyncTracking(stepMs: number): void {
+    // A validation can loop on `await` forever and starve the event loop. Stop the heartbeats in that case, so that the last
+    // heartbeat identifies the responsible message.
+    let isBlocked = false
+    const shouldSendHeartbeat = (): boolean => !isBlocked || performance.now() - this.#lastTickAt <= stepMs
+    this.#asyncTracker = new AsyncTracker({
+      onEnter: (sent) => {
+        if (shouldSendHeartbeat()) this.#validationHeartbeat.begin(stepMs, [sent], [])
+      },
+      onLeave: () => {
+        isBlocked = performance.now() - this.#lastTickAt > stepMs
+        if (!isBlocked) this.validationEnded()
+      },
+    })
+  }
+
+  get tracksAsync(): boolean {
+    return this.#asyncTracker !== null
+  }
+
+  /**
+   * Reports that the event loop is running. After the first call of this method or the first validation of a command,
+   * the supervisor kills the process if its event loop stays blocked.
+   */
+  tick(): void {
+    this.#lastTickAt = performance.now()
+    this.#firstTickAt ??= this.#lastTickAt
+    // Stop tracking which message each asynchronous validation belongs to. That tracking only serves to find a message that
+    // crashed the previous owner, and by now all messages that the previous owner was processing have been resent.
+    if (this.#lastTickAt - this.#firstTickAt > this.#blockedMs) {
+      this.#asyncTracker?.stop()
+      this.#asyncTracker = null
+    }
+    this.validationEnded()
+  }
+
+  /** Sets the function that sends pending replies immediately. It is called before and after each batch. */
+  setFlush(flush: () => void): void {
+    this.#flush = flush
+  }
+
+  batchStarted(callers: readonly Caller[], positions: readonly number[], ms: number): void {
+    this.#flush()
+    const sent: MessageRef[] = []
+    for (const caller of callers) if (caller.sent !== undefined) sent.push(caller.sent)
+    this.#batchHeartbeat.begin(ms, sent, positions)
+  }
+
+  heartbeat(ms: number): void {
+    this.#batchHeartbeat.update(phases.busy, ms)
+  }
+
+  commitStarted(): void {
+    this.#batchHeartbeat.update(phases.committing)
+  }
+
+  persistStarted(): void {
+    this.#batchHeartbeat.update(phases.persisting)
+  }
+
+  /** Sends the outcomes before the next inputs are validated, so that the edge can respond to its callers while the owner validates. */
+  batchEnded(): void {
+    this.#flush()
+    this.#batchHeartbeat.update(phases.idle)
+  }
+
+  validationStarted(client: number, numbers: readonly number[]): void {
+    this.#validationHeartbeat.begin(
+      this.#validationMs,
+      numbers.map((number) => [client, number]),
+      [],
+    )
+    this.#heartbeatAt = performance.now()
+    this.#heartbeatTimeoutMs = this.#validationMs
+    if (this.#asyncTracker !== null) this.#asyncTracker.current = numbers.length === 1 ? [client, numbers[0] as number] : null
+  }
+
+  nextInput(command: string | null): void {
+    const ms = (command !== null && this.#longerTimeouts.size > 0 ? this.#longerTimeouts.get(command) : undefined) ?? this.#validationMs
+    const now = performance.now()
+    if (ms <= this.#heartbeatTimeoutMs && now - this.#heartbeatAt < heartbeatSharedMs) return
+    this.#heartbeatAt = now
+    this.#heartbeatTimeoutMs = ms
+    this.#validationHeartbeat.update(phases.busy, ms)
+  }
+
+  validationEnded(): void {
+    this.#validationHeartbeat.update(phases.idle, this.#blockedMs)
+    if (this.#asyncTracker !== null) this.#asyncTracker.current = null
+  }
+}
+
+/**
+ * Builds the information that the next owner receives about the owner that just exited. `before` is the information
+ * that the exited owner had received about its own predecessor.
+ */
+export function previousOwnerOf(
+  { killed, heartbeats: [batch, check] }: ExitInfo,
+  before?: PreviousMessageRefs,
+): PreviousOwner & { readonly sent: PreviousMessageRefs } {
+  const checked = check !== undefined && check.phase !== phases.idle ? check.sent : []
+  // If the owner was validating a message when it crashed, its batch was only waiting and did not cause the crash.
+  const applied =
+    checked.length === 0 && batch !== undefined && batch.phase !== phases.idle && batch.phase !== phases.persisting ? batch : null
+  // If only one message was being validated, that message caused the crash, unless the process was killed externally.
+  const guilty = [...(before?.guilty ?? []), ...(checked.length === 1 && !killed ? checked : [])].slice(-crashCausesMax)
+  return {
+    killed: killed || checked.length > 0,
+    suspects: applied?.positions ?? [],
+    sent: { inBatch: applied?.sent ?? [], checked, guilty, endedItself: !killed },
+  }
+}
+
+const nameOf = ([client, number]: MessageRef): string => `${client}/${number}`
+
+/** Recognizes resent messages that the previous owner was processing when it terminated. */
+export function previousOwnerMessages({ sent: past }: { readonly sent: PreviousMessageRefs }): PreviousOwnerMessages {
+  const suspects = new Set(past.inBatch.map(nameOf))
+  const inValidation = new Set(past.checked.map(nameOf))
+  const guilty = new Set(past.guilty.map(nameOf))
+  return {
+    verdict: (client, number) => {
+      if (suspects.size + inValidation.size + guilty.size === 0) return null
+      const sent = nameOf([client, number])
+      const wasChecked = inValidation.delete(sent)
+      if (guilty.delete(sent)) return 'guilty'
+      if (wasChecked) return 'doubted'
+      return suspects.delete(sent) ? 'suspect' : null
+    },
+  }
+}
