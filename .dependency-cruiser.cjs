@@ -111,7 +111,7 @@ module.exports = {
           '^src/$1/$2/',
           '^src/cache/l2/record.ts',
           '^src/databases/sql/',
-          '^src/queue/(?:partition|purge|ack-ranges|job-identity|repeated-id).ts',
+          '^src/queue/(?:partition|purge|ack-ranges|reused-message-ids|legacy-duplicate-ids).ts',
           contract,
         ],
       },

@@ -6,7 +6,7 @@ import { checkNames, checkOrder, type NumberOption, numberOption as number } fro
 import { HeadraceError } from '../std/errors/errors.ts'
 import { deprecationMessages, renameOldOptions } from '../std/options/deprecation.ts'
 import { type OldLimits, oldLimits, respellOptions } from '../deprecated/app/options.ts'
-import type { Optional } from '../std/options/optional-type.ts'
+import type { Optional } from '../std/options/optional-members-type.ts'
 
 /** All limits that apply to the processing of commands and queries. The name of each limit includes its unit. */
 export const limitTable = Object.freeze({

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import { repeatCount } from '../../test/support/sample.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { createRandom } from '../std/random.ts'
-import { testSeed } from '../testing/seed.ts'
+import { testSeed } from '../testing/random-seed.ts'
 import { assertNoStaleReads } from './test-support/coherence-harness.ts'
 import { type Cache, type CacheOptions, createCache, type Load, cached } from './index.ts'
 

@@ -3,7 +3,7 @@
  * option is rejected with an error that suggests the most similar known name.
  */
 import { checkBounds, checkNames, checkInteger, numberOption as whole } from '../std/options/bounds.ts'
-import type { Optional } from '../std/options/optional-type.ts'
+import type { Optional } from '../std/options/optional-members-type.ts'
 import { type CacheBus, type CacheStore, floorKeepMsDefault } from './contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Serializer } from './l2/codec.ts'

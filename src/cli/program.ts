@@ -1,6 +1,6 @@
 /** The command line. Each subcommand has its own folder, in which `command.ts` defines its flags. */
 import { Command, CommanderError } from 'commander'
-import { flushAndExit, reportError } from './shell/action-wrapper.ts'
+import { flushAndExit, reportError } from './shell/subcommand-runner.ts'
 import { CliError, exitCodes, exitCodesHelp } from './shell/exit-codes.ts'
 import { withProgramArguments } from './run/program-arguments.ts'
 import { version } from '../process/package-info.ts'

@@ -10,7 +10,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { type Environment, resolveNumbers } from '../app/options.ts'
 import { type OldEdgeOptions, oldEdgeOptions } from '../deprecated/edge/options.ts'
 import { renameOldOptionsWithWarning } from '../std/options/deprecation.ts'
-import type { Optional } from '../std/options/optional-type.ts'
+import type { Optional } from '../std/options/optional-members-type.ts'
 
 const KiB = 1024
 const MiB = 1024 * KiB

@@ -25,7 +25,7 @@ export interface FindHomeOptions {
 export async function findHome(options: HomeOptions, { named, commands, outcomesMax }: FindHomeOptions): Promise<string | null> {
   const path = resolve(options.dataDir, 'journal.sqlite')
   const mayHaveJournal = (existsSync(path) || existsSync(`${path}-wal`)) && !filesOf(options).some((file) => file.path === path)
-  const hasJournal = mayHaveJournal && (await (await import('./journal/ownership.ts')).hasJournal(options, commands))
+  const hasJournal = mayHaveJournal && (await (await import('./journal/app-ownership-check.ts')).hasJournal(options, commands))
   // By default, import the journal (the state file of version 0.1.0) into a home in a SQLite file. With a home in PostgreSQL, the
   // app could not use any other database, and no other app could use that database.
   const defaultHome = hasJournal && homeServerOf(options) !== undefined ? null : options.home

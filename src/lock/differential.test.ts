@@ -16,7 +16,7 @@ import { redisLocks } from './redis/engine.ts'
 import { sqliteLocks } from './sqlite/engine.ts'
 import { createRandom, type Random } from '../std/random.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
-import { testSeed as seed } from '../testing/seed.ts'
+import { testSeed as seed } from '../testing/random-seed.ts'
 import { type Server, serverMissing, startEtcd, startRedis } from '../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')

@@ -10,7 +10,7 @@ import { postgresFenceSql } from './postgres/fence.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
 import { createRandom } from '../std/random.ts'
-import { testSeed } from '../testing/seed.ts'
+import { testSeed } from '../testing/random-seed.ts'
 import { LockWorker } from './test-support/worker-process.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres')

@@ -8,7 +8,7 @@ import { randomFillSync } from 'node:crypto'
 import { checkNames } from '../std/options/bounds.ts'
 import { isDate } from '../std/date.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { parseJson } from '../std/json/json-input.ts'
+import { parseJson } from '../std/json/parse-json.ts'
 import {
   headerBytesMax,
   type MessageHeaders,

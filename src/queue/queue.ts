@@ -18,7 +18,7 @@ import { isLog } from '../command-log/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import type { Optional } from '../std/options/optional-type.ts'
+import type { Optional } from '../std/options/optional-members-type.ts'
 import { withAbort } from '../std/async/timeout.ts'
 import type { OnFull } from './producer/publish-batcher.ts'
 import {

@@ -11,7 +11,7 @@ import { type LockAnswer, type LockEngine, type LockRequest, readWriteLimit } fr
 import { createLocks, type Locks } from '../lock/locks.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { createRandom } from '../std/random.ts'
-import { testSeed as seed } from './seed.ts'
+import { testSeed as seed } from './random-seed.ts'
 
 export interface LockHarness {
   /** Opens another client on the same set of locks, as another process would. The test suite closes the client. */

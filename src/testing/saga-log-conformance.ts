@@ -10,7 +10,7 @@ import assert from 'node:assert/strict'
 import type { NewRun, SagaLog, StoredRun } from '../transaction/orchestrator/log-contract.ts'
 import { createRandom } from '../std/random.ts'
 import { codeOf } from './assertions.ts'
-import { testSeed as seed } from './seed.ts'
+import { testSeed as seed } from './random-seed.ts'
 
 export interface SagaLogHarness {
   /** Opens another client of the same saga log. The test suite closes the client. */

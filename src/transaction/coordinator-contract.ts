@@ -2,7 +2,7 @@
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import type { BranchEnd, PartitionEpoch } from '../databases/participant-contract.ts'
 import type { OldBeginOptions, Site } from '../deprecated/transaction/deployment-aliases.ts'
-import type { Optional } from '../std/options/optional-type.ts'
+import type { Optional } from '../std/options/optional-members-type.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Doubt, DoubtVerdict } from './coordinator/in-doubt.ts'
 import type { GidParts } from './coordinator/global-transaction-id.ts'

@@ -30,7 +30,7 @@ export { participantSagaLog, type ParticipantSagaLogOptions } from './orchestrat
 export { type Decision as RunDecision, StepRefused } from './orchestrator/journal.ts'
 export { mysqlSagaSql, postgresSagaSql } from './orchestrator/tables.ts'
 export type { NumberOption } from '../std/options/bounds.ts'
-export type { Optional } from '../std/options/optional-type.ts'
+export type { Optional } from '../std/options/optional-members-type.ts'
 
 // Calling participant services over HTTP, and implementing such a service.
 export { createHttpClient, type HttpClient, type HttpClientOptions } from './http/client.ts'

@@ -6,7 +6,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { pause } from '../../src/std/async/backoff.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
-import { testSeed } from '../../src/testing/seed.ts'
+import { testSeed } from '../../src/testing/random-seed.ts'
 import { sampled } from '../support/sample.ts'
 import type { Load, LoadShape } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'

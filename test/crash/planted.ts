@@ -32,18 +32,22 @@ export const crashFaults = {
     ],
   ],
   'the other files are committed before home has decided': [
-    ['home/sqlite/commits.js', "crashPoint('commit.before-decision');", "secondaries.commit(); crashPoint('commit.before-decision');"],
+    [
+      'home/sqlite/commit-runner.js',
+      "crashPoint('commit.before-decision');",
+      "secondaries.commit(); crashPoint('commit.before-decision');",
+    ],
     ['home/sqlite/redo/secondary-files.js', 'secondary.file.commit();', 'if (secondary.file.inTransaction) secondary.file.commit();'],
   ],
   'the redo log is not applied at startup': [['home/sqlite/start.js', 'await secondary.redo(missing);', ';']],
   'outcomes are stored in a separate commit': [
     [
-      'home/sqlite/commits.js',
+      'home/sqlite/commit-runner.js',
       'this.#records.commit(record, this.openMs);',
       'this.#records.commit({ ...record, outcomes: [] }, this.openMs);',
     ],
     [
-      'home/sqlite/commits.js',
+      'home/sqlite/commit-runner.js',
       "crashPoint('commit.after-files');",
       "crashPoint('commit.after-files'); setTimeout(() => this.write(() => this.#records.outcomes.insert(record.outcomes, this.openMs)), 0);",
     ],

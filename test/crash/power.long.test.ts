@@ -4,7 +4,7 @@
  */
 import { describe, expect, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
-import { testSeed } from '../../src/testing/seed.ts'
+import { testSeed } from '../../src/testing/random-seed.ts'
 import { repeatCount } from '../support/sample.ts'
 import { skipSuffix, Disk, whyNoPowerCut } from './disk.ts'
 import { powerCuts } from './power-cuts.ts'

@@ -9,7 +9,7 @@ import { type App, defineApp } from '../../src/index.ts'
 import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
-import { testSeed as seed } from '../../src/testing/seed.ts'
+import { testSeed as seed } from '../../src/testing/random-seed.ts'
 import { repeatCount } from '../support/sample.ts'
 
 const skus = ['hot', 'warm', 'cold']

@@ -4,7 +4,7 @@
  */
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import type { SchemaOptions } from '../../src/connections/postgres/queue-lock-schema.ts'
+import type { SchemaOptions } from '../../src/connections/postgres/queue-and-lock-schema.ts'
 import type { PostgresParticipant } from '../../src/databases/postgres/participant.ts'
 import { postgres, postgresLocks, postgresQueue } from '../../src/entries/postgres.ts'
 import { lockTables, sharedLocks } from '../../src/lock/postgres/sql.ts'

@@ -126,9 +126,9 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a commit to the home database does not wait for fsync.
   'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
   // Bug: home stores no redo records for the changes that a batch makes to the other SQLite file.
-  'redo@two-files': [['home/sqlite/commits.js', 'for (const each of redo)', 'for (const each of [])']],
+  'redo@two-files': [['home/sqlite/commit-runner.js', 'for (const each of redo)', 'for (const each of [])']],
   // Bug: the owner does not check for duplicate command ids before it applies a batch.
-  'ids@two-files': [['home/sqlite/commits.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
+  'ids@two-files': [['home/sqlite/commit-runner.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
   // Bug: after a crash, recovery rolls back every prepared transaction, even if home has recorded the decision to commit.
   'decision@two-servers': [['transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
   // Bug: when one database fails to prepare, the other databases are not rolled back.

@@ -4,7 +4,7 @@
  */
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { testSeed } from '../../src/testing/seed.ts'
+import { testSeed } from '../../src/testing/random-seed.ts'
 import { filesOf } from './tree.ts'
 
 const isTestCode = (name: string): boolean =>

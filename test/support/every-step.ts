@@ -19,7 +19,7 @@ import { defectCode } from '../../src/std/async/detach.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../src/std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../../src/std/async/timeout.ts'
-import { testSeed } from '../../src/testing/seed.ts'
+import { testSeed } from '../../src/testing/random-seed.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 
 /**

@@ -5,7 +5,7 @@
  * cases that run on every commit remain.
  */
 import { createRandom } from '../../src/std/random.ts'
-import { testSeed } from '../../src/testing/seed.ts'
+import { testSeed } from '../../src/testing/random-seed.ts'
 
 const casesSetting = process.env['HEADRACE_CASES'] || undefined
 if (casesSetting !== undefined && casesSetting !== 'all' && casesSetting !== 'fixed')

@@ -17,7 +17,7 @@ import type { Row } from '../../src/databases/contract.ts'
 import { runQuery } from '../../src/databases/sql/table-schema.ts'
 import { accept, command, defineApp, type Outcome, table } from '../../src/index.ts'
 import { ConstraintViolations } from '../../src/owner/failures/constraint-violations.ts'
-import { testSeed } from '../../src/testing/seed.ts'
+import { testSeed } from '../../src/testing/random-seed.ts'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../support/apps.ts'
 import { type Engine, openDatabase } from '../support/tables.ts'
 import {

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
 import { createRandom } from '../../std/random.ts'
-import { testSeed } from '../../testing/seed.ts'
+import { testSeed } from '../../testing/random-seed.ts'
 import { createCache } from '../cache.ts'
 import { assertNoStaleReads } from './coherence-harness.ts'
 import {

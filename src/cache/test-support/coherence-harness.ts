@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { createRandom, type Random } from '../../std/random.ts'
-import { testSeed } from '../../testing/seed.ts'
+import { testSeed } from '../../testing/random-seed.ts'
 import type { Cache } from '../cache.ts'
 import { type Cached, cached } from '../loading/load-context.ts'
 

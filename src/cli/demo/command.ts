@@ -1,7 +1,7 @@
 /** `headrace demo flash-sale` demonstrates Headrace's guarantees on the local machine. */
 import { join } from 'node:path'
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import type { FlashSaleFlags } from './run-demo.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { integerParser } from '../shell/flags.ts'

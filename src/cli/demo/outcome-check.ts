@@ -4,7 +4,7 @@ import { pause } from '../../std/async/backoff.ts'
 import type { Random } from '../../std/random.ts'
 import { parseReply, type JobResponse } from '../load/response.ts'
 import type { Transport } from '../load/transport.ts'
-import { orderId, type SalePlan } from './sale-plan.ts'
+import { orderId, type SalePlan } from './sale-data-generator.ts'
 import type { OrderRecords } from './order-records.ts'
 import type { OutcomeCheck } from './result-checks.ts'
 

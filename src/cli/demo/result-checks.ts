@@ -6,8 +6,8 @@
  * Headrace, so a bug in Headrace cannot hide itself by returning a matching response.
  */
 import type { OrderRow, SaleState } from './read-sale-state.ts'
-import { findOrderViolations, findWrongRejections } from './order-check.ts'
-import { orderId, orderIndex, orderInput, type SalePlan } from './sale-plan.ts'
+import { findOrderViolations, findWrongRejections } from './order-sequence-check.ts'
+import { orderId, orderIndex, orderInput, type SalePlan } from './sale-data-generator.ts'
 import type { OrderRecords } from './order-records.ts'
 
 /** The result of fetching the outcomes again from /outcomes, and comparing them with the responses that the client received. */

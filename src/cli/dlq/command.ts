@@ -4,7 +4,7 @@
  */
 import { type Command, InvalidArgumentError, Option } from 'commander'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { localDeadEvents, localDeadLetters } from '../shell/home-reader.ts'

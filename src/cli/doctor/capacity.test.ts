@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { expect, test } from 'vitest'
 import { createNotesApp, startForTest } from '../../../test/support/apps.ts'
-import { outcomeCosts } from '../../models/storage.ts'
+import { outcomeCosts } from '../../models/outcome-storage-costs.ts'
 import { checkCapacity } from './capacity.ts'
 
 test('the doctor counts the free pages in home as available capacity, while a node is running', async () => {

@@ -1,11 +1,11 @@
 /**
  * Computes statistics of a node's cache during a load run with queries, and compares the node's measurements with the
- * predictions of the cache model (`models/cache.ts`).
+ * predictions of the cache model (`models/cache-hit-ratio.ts`).
  *
  * A key's version floor is the lowest version that a cached value of the key may have. A write invalidates the key by
  * raising that floor.
  */
-import { type DrawnKey, predictCache } from '../../models/cache.ts'
+import { type DrawnKey, predictCache } from '../../models/cache-hit-ratio.ts'
 import type { CacheSample, Observation } from './metrics-poller.ts'
 
 export interface CacheRun {

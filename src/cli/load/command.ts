@@ -1,7 +1,7 @@
 /** Defines `headrace load`, which sends many commands and queries to a running node and reports the results. */
 import { type Command, Option } from 'commander'
 import { addOldLoadFlags } from '../../deprecated/cli/load.ts'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseAddress, headerOption, parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
 import type { LoadFlags } from './run-load-test.ts'

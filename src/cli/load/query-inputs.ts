@@ -2,7 +2,7 @@
  * Generates the query parameters of a load run in the same way as the command inputs, and counts how often each set of
  * parameters (a key) was generated.
  */
-import { parseJson } from '../../std/json/json-input.ts'
+import { parseJson } from '../../std/json/parse-json.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import type { KeyCounts } from './cache-statistics.ts'
 import type { QueryDescription } from './preflight.ts'

@@ -1,6 +1,6 @@
 /** Defines `headrace lock`, which lists the locks that have holders or waiters, and can forcibly release a lock. */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { integerParser } from '../shell/flags.ts'
 import type { BreakFlags, ListFlags, LockFlags } from './actions.ts'

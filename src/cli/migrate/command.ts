@@ -1,6 +1,6 @@
 /** Defines `headrace migrate`, which creates the tables that Headrace needs for transactions across several databases. */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import type { MigrateFlags } from './migration.ts'
 import type { ReleaseFlags } from './release-database-ownership.ts'

@@ -1,6 +1,6 @@
 /** Defines `headrace new`, which creates a small working project. */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import type { ProjectFlags } from './project.ts'
 

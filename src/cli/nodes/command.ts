@@ -2,7 +2,7 @@
 import { type Command, Option } from 'commander'
 import type { NodeStatus } from '../../link/contract.ts'
 import { formatDuration } from '../../std/text/format.ts'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseAddress } from '../shell/flags.ts'
 import { requestNodeJson, defaultUrl, type RemoteOptions } from '../shell/node-requests.ts'

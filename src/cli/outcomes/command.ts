@@ -1,6 +1,6 @@
 /** Defines `headrace outcomes get`, which shows the outcome of a command. */
 import { Option, type Command } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseAddress, type HeaderFields, headerOption } from '../shell/flags.ts'
 import { localOutcome } from '../shell/home-reader.ts'

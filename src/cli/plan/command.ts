@@ -4,8 +4,8 @@
  */
 import { type Command, InvalidArgumentError } from 'commander'
 import { limitTable } from '../../app/options.ts'
-import { smallResultBytes } from '../../models/storage.ts'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { smallResultBytes } from '../../models/outcome-storage-costs.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
 import type { PlanFlags } from './run-capacity-plan.ts'

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { headrace, onlyDocument } from '../../../test/cli/headrace.ts'
 import { root } from '../../../test/structure/tree.ts'
 import { limitTable } from '../../app/options.ts'
-import { defaultPerSecond, homeKinds, outcomeCosts, outcomesWarnShare, smallResultBytes } from '../../models/storage.ts'
+import { defaultPerSecond, homeKinds, outcomeCosts, outcomesWarnShare, smallResultBytes } from '../../models/outcome-storage-costs.ts'
 import { formatCount } from '../../std/text/format.ts'
 import { homeTitles, type StoragePlan, computeStoragePlan, storageRows } from './storage-estimate.ts'
 

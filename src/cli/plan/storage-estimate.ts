@@ -1,9 +1,16 @@
 /**
  * Computes the disk space and memory that a command rate needs with home in SQLite or PostgreSQL (see
- * `models/storage.ts`), and the options to set for that rate.
+ * `models/outcome-storage-costs.ts`), and the options to set for that rate.
  */
 import { limitTable } from '../../app/options.ts'
-import { type HomeKind, homeKinds, outcomesMaxFor, outcomesWarnShare, type Capacity, capacityFor } from '../../models/storage.ts'
+import {
+  type HomeKind,
+  homeKinds,
+  outcomesMaxFor,
+  outcomesWarnShare,
+  type Capacity,
+  capacityFor,
+} from '../../models/outcome-storage-costs.ts'
 import { formatBytes, formatCount, formatDuration, formatPeriod } from '../../std/text/format.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 

@@ -3,7 +3,7 @@
  * and their dead letters.
  */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { sharedPartitions } from '../../queue/contract.ts'
 import { parseDuration, integerParser } from '../shell/flags.ts'

@@ -4,7 +4,7 @@
  */
 import type { Command } from 'commander'
 import { resolveExistingFile, runProgram } from '../../process/app-file.ts'
-import { wrapAction, flushAndExit, reportError } from '../shell/action-wrapper.ts'
+import { wrapAction, flushAndExit, reportError } from '../shell/subcommand-runner.ts'
 import { signalWhenOrphaned } from '../shell/shutdown-signals.ts'
 import { createTerminal, withTimes } from '../shell/terminal.ts'
 import { watchInfo } from '../watch/watched-process.ts'

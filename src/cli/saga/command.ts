@@ -3,7 +3,7 @@
  * resumes parked runs.
  */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseDuration, integerParser } from '../shell/flags.ts'
 import type { ListFlags, RedriveFlags, SagaFlags } from './actions.ts'

@@ -1,6 +1,6 @@
 /** Defines `headrace tx`, which lists the in-doubt transactions in the databases and lets an operator resolve them manually. */
 import { type Command, Option } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseAddress, parseDuration, integerParser } from '../shell/flags.ts'
 import { type DatabaseFlags, urlOption } from '../shell/database-arguments.ts'

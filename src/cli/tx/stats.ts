@@ -2,7 +2,7 @@
  * Implements `headrace tx stats`, which prints the measured success rates of a running node's transactions next to the
  * rates that a model predicts.
  */
-import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success.ts'
+import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success-rate.ts'
 import { formatCount } from '../../std/text/format.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { type MetricSample, parseSamples } from '../shell/prometheus-text.ts'

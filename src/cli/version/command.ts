@@ -1,6 +1,6 @@
 /** Defines `headrace version`, which prints the version information that a bug report needs. */
 import type { Command } from 'commander'
-import { wrapAction } from '../shell/action-wrapper.ts'
+import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
 import { version } from '../../process/package-info.ts'
 import { formatTable } from '../shell/terminal.ts'

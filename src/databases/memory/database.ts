@@ -6,7 +6,7 @@ import type { InternalInsertOptions, InternalUpsertOptions } from '../sql/databa
 import { templateOf } from '../sql/compiled-queries.ts'
 import { keyText } from '../sql/row-key-string.ts'
 import { expandLists } from '../sql/list-parameters.ts'
-import { changedColumns, nonKeyColumns } from '../sql/validation.ts'
+import { changedColumns, nonKeyColumns } from '../sql/validate-sql-input.ts'
 import { keyOf, type MemoryStore, type Session, type StoredTable } from './store.ts'
 
 /**

@@ -11,7 +11,7 @@ import { codeOf } from '../../testing/assertions.ts'
 import { freePort, mysqld, onlyOn, type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import { loadDriver } from '../../connections/mysql/driver.ts'
 import { type MysqlOptions, mysql } from './database.ts'
-import { layoutsIn } from './system-tables/naming-variants.ts'
+import { layoutsIn } from './system-tables/table-name-layouts.ts'
 import { epochStatements } from './system-tables/statements.ts'
 
 const missing = serverMissing('mariadb')

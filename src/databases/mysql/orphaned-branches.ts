@@ -12,7 +12,7 @@
  * row that already exists.
  */
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import type { Layout } from './system-tables/naming-variants.ts'
+import type { Layout } from './system-tables/table-name-layouts.ts'
 import { markerInsert, markerRead, xidOf } from './system-tables/statements.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
 

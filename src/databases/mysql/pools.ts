@@ -16,7 +16,7 @@ import { endPool } from '../../connections/mysql/pool.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './system-tables/naming-variants.ts'
+import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './system-tables/table-name-layouts.ts'
 import { type QueryFunction, assertTablesIn } from './system-tables/location.ts'
 
 /** How long a call outside a branch waits for a row lock, in seconds. */

@@ -27,7 +27,7 @@ import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-
 import { runAll } from './branch.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { checkGid, branchEndOf } from '../sql/system-tables.ts'
-import type { Layout } from './system-tables/naming-variants.ts'
+import type { Layout } from './system-tables/table-name-layouts.ts'
 import { markerWriterQuery, markerRead, markerSettle, xidOf } from './system-tables/statements.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { recoverOrphanedBranch } from './orphaned-branches.ts'

@@ -1,7 +1,7 @@
 /** Checks the configuration of a PostgreSQL database, and reports problems that would cause failures later. */
 import type { Finding } from '../participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import { checkTables } from './system-tables/checks.ts'
+import { checkTables } from './system-tables/version-and-access-checks.ts'
 import type { SystemSchema } from './system-tables/schema.ts'
 
 /** The oldest supported PostgreSQL version, in the format of `server_version_num`. */

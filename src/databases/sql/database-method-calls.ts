@@ -21,7 +21,7 @@ import type {
 
 /**
  * One call of a database method. `Rows` is the engine's representation of rows. For example, SQLite uses packed rows
- * (`databases/sqlite/methods/packed-rows.ts`).
+ * (`databases/sqlite/methods/flattened-row-values.ts`).
  */
 export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
 

@@ -17,7 +17,7 @@ import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { type ClientMethods, scopedClient } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { writeHandle } from './database-handles.ts'
-import type { PackedRows } from './methods/packed-rows.ts'
+import type { PackedRows } from './methods/flattened-row-values.ts'
 import type { Connections, WriteTransaction } from './connections.ts'
 import type { PackedCall } from './methods/database-methods.ts'
 

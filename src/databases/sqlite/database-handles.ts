@@ -4,7 +4,7 @@
  */
 import type { Database, ReadDatabase, Row } from '../contract.ts'
 import { databaseOf, readerOf, type MethodCall as UnpackedCall } from '../sql/database-method-calls.ts'
-import { type PackedRows, packRows, unpackRows } from './methods/packed-rows.ts'
+import { type PackedRows, packRows, unpackRows } from './methods/flattened-row-values.ts'
 import type { PackedCall } from './methods/database-methods.ts'
 
 type RunCall = (call: PackedCall) => Promise<PackedRows | number>

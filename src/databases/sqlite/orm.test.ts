@@ -7,7 +7,7 @@ import type { Row } from '../contract.ts'
 import { ormConformance } from '../test-support/orm-conformance.ts'
 import { sqlite } from './database.ts'
 import { writeHandle } from './database-handles.ts'
-import { packRows } from './methods/packed-rows.ts'
+import { packRows } from './methods/flattened-row-values.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-orm-'))

@@ -8,7 +8,7 @@
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { repeatCount } from '../../../test/support/sample.ts'
-import { testSeed as seed } from '../../testing/seed.ts'
+import { testSeed as seed } from '../../testing/random-seed.ts'
 import type { Database, Row, SqlValue } from '../contract.ts'
 import type { Participant } from '../participant-contract.ts'
 

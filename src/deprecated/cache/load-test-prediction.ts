@@ -2,7 +2,7 @@
  * Adapts the deprecated arguments to the current model that predicts the cache hits of a load run. The eviction policy
  * of the `CachePlan` determines how much of the time each key stays in the cache.
  */
-import * as models from '../../models/cache.ts'
+import * as models from '../../models/cache-hit-ratio.ts'
 import { type CachePlan, checkRange, residencyOf, type Rank } from './hit-ratio-model.ts'
 
 /** @deprecated This type is used only by `predictCacheRun`, which is deprecated. */

@@ -23,5 +23,5 @@ export {
   /** @deprecated */ shifting,
   /** @deprecated */ zipf,
   /** @deprecated */ zipfWithScans,
-} from '../../testing/request-traces.ts'
+} from '../../testing/synthetic-cache-workloads.ts'
 export * from './servers.ts'

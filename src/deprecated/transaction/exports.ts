@@ -36,7 +36,7 @@ export {
   /** @deprecated Use `coordinator.stats()`. */ successOfTry,
   /** @deprecated Use `coordinator.stats()`. */ successWithRetries,
   /** @deprecated */ type Share,
-} from '../../models/transaction-success.ts'
+} from '../../models/transaction-success-rate.ts'
 export {
   /** @deprecated docs/components/transactions.md lists the limits. */ coordinatorLimitTable,
   /** @deprecated */ type CoordinatorLimits,

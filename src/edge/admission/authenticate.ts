@@ -12,7 +12,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest, RouteHandlerMethod 
 import { isName } from '../../app/command.ts'
 import type { Sender } from '../../link/contract.ts'
 import type { Edge } from '../edge.ts'
-import type { NamedRequest, Reply } from '../routes/request-reply.ts'
+import type { NamedRequest, Reply } from '../routes/request-reply-types.ts'
 import { ndjsonMediaType } from '../bulk/request-body.ts'
 
 type CommandRequest = FastifyRequest<{ Params: { name: string } }>

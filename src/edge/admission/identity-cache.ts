@@ -10,7 +10,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { IdentityRule, Link, Sender } from '../../link/contract.ts'
 import { digestOf } from '../../std/hash.ts'
-import type { Request } from '../routes/request-reply.ts'
+import type { Request } from '../routes/request-reply-types.ts'
 
 /** The maximum number of cached identities, including lookups in flight. The oldest entry is evicted first. */
 const entriesMax = 20_000

@@ -2,7 +2,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
-import type { Reply } from '../routes/request-reply.ts'
+import type { Reply } from '../routes/request-reply-types.ts'
 import { lingeringClose } from '../server/lingering-close.ts'
 
 export const ndjsonMediaType = 'application/x-ndjson'

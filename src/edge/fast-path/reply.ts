@@ -1,7 +1,7 @@
 /** A reply on the fast path. It writes the same bytes as Fastify and Node would, joined into one string. */
 import { STATUS_CODES } from 'node:http'
 import { Readable } from 'node:stream'
-import type { Reply, Request } from '../routes/request-reply.ts'
+import type { Reply, Request } from '../routes/request-reply-types.ts'
 import { handleAllErrors } from '../routes/routes.ts'
 import type { FastPathConnection } from './connection.ts'
 

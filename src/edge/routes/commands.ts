@@ -17,7 +17,7 @@ import { outcomePath, prepareOutcomeReply, preparePendingReply } from './respons
 import { startBulkResponse } from '../bulk/bulk.ts'
 import { bodyText } from '../../std/json/json-body.ts'
 import type { Edge } from '../edge.ts'
-import type { NamedRequest, Reply } from './request-reply.ts'
+import type { NamedRequest, Reply } from './request-reply-types.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
 import { BulkBody } from '../bulk/request-body.ts'
 import { resolvePrefix } from './prefix.ts'

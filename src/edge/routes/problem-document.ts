@@ -12,7 +12,7 @@ import type { FastifyBaseLogger } from 'fastify'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { logThrown, textFieldOf } from '../../std/errors/thrown-values.ts'
-import type { Reply } from './request-reply.ts'
+import type { Reply } from './request-reply-types.ts'
 
 /** A limit of `commands` commands per `seconds` seconds. `policy` is the name of the limit, such as `tenant` or `order.buy/key`. */
 interface RateLimit {

@@ -1,7 +1,7 @@
 /** Handles GET /queries/:name?…. Runs a query, and takes its input from the URL parameters (see `query-input.ts`). */
 import { jsonMediaType } from './responses.ts'
 import type { Edge } from '../edge.ts'
-import type { NamedRequest, Reply } from './request-reply.ts'
+import type { NamedRequest, Reply } from './request-reply-types.ts'
 import { asHeadraceError } from './problem-document.ts'
 import { parseQueryInput } from './query-input.ts'
 

@@ -11,7 +11,7 @@ import type { FastifyPluginAsync } from 'fastify'
 import type { Link, ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
 import { forward } from '../../link/forward.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { parseJson } from '../../std/json/json-input.ts'
+import { parseJson } from '../../std/json/parse-json.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 
 const deadLettersMax = 1_000

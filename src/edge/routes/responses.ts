@@ -1,6 +1,6 @@
 /** Builds the two kinds of response about a command: its outcome, or the notice that the command is still pending. */
 import type { Settled } from '../../link/contract.ts'
-import type { Reply } from './request-reply.ts'
+import type { Reply } from './request-reply-types.ts'
 
 export const jsonMediaType = 'application/json; charset=utf-8'
 

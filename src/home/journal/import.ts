@@ -24,7 +24,7 @@ import { homeServerOf, isOnServer } from '../file-locations.ts'
 import { deploymentOf } from '../servers/recovery.ts'
 import { takeOverServers } from '../servers/two-phase-batch.ts'
 import type { JournalImport } from './import-contract.ts'
-import { importIntoSqlite } from './into-sqlite.ts'
+import { importIntoSqlite } from './import-into-sqlite.ts'
 import type { Journal } from './legacy-journal-file.ts'
 import { openLockedJournal, warn } from './open.ts'
 
@@ -50,7 +50,7 @@ async function runImport(journalImport: JournalImport): Promise<void> {
   const { journal, options } = journalImport
   journal.check()
   // Import lazily, so that apps without PostgreSQL do not load this module.
-  const importInto = homeServerOf(options) === undefined ? importIntoSqlite : (await import('./into-postgres.ts')).importIntoPostgres
+  const importInto = homeServerOf(options) === undefined ? importIntoSqlite : (await import('./import-into-postgres.ts')).importIntoPostgres
   const home = await importInto(journalImport)
   if (home === null) return
   crashPoint('journal.after-decision')

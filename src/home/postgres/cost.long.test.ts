@@ -7,7 +7,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { commitOf, deadLetterOf, entryOf, recordOf } from '../test-support/harness.ts'
-import { CommitChanges } from './commit-changes.ts'
+import { CommitChanges } from './commit-statement-collector.ts'
 import { opened, store } from './test-support/homes.ts'
 import * as sql from './statements.ts'
 

@@ -119,7 +119,7 @@ const pages = `headrace.${idPageTable}`
 const fingerprintBytes = 5
 
 /**
- * Identifies a stored page of command id hashes (see fingerprint-pages.ts) by its outcome table, the segment of that table, and
+ * Identifies a stored page of command id hashes (see saved-id-fingerprints.ts) by its outcome table, the segment of that table, and
  * the first shard of the in-memory index that the page covers. Outcome tables are reused in rotation, and the page is
  * valid only during the given `cycle` of its table.
  */

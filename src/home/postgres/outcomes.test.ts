@@ -15,7 +15,7 @@ import { type DatabaseStore, opened, store } from './test-support/homes.ts'
 import type { FencedWriter } from './fenced-writer.ts'
 import { outcomesAt } from './outcome-statements.ts'
 import { type RunQuery, PostgresOutcomes } from './outcomes.ts'
-import { locatorReader } from './load-fingerprints.ts'
+import { locatorReader } from './id-fingerprint-loader.ts'
 import { serializeRotation, type TableRotation, parseRotation } from './table-rotation.ts'
 
 const missing = serverMissing('postgres')

@@ -3,7 +3,7 @@
  *
  * The in-memory fingerprint index (`../fingerprint-index.ts`) shows which segment of an outcome table may contain an
  * id, so a new id needs no query. Each segment is one *place* in that index. A new owner loads the fingerprints in the
- * background (load-fingerprints.ts). Until an existing segment is loaded, every lookup also queries that segment.
+ * background (id-fingerprint-loader.ts). Until an existing segment is loaded, every lookup also queries that segment.
  *
  * The index must contain every id that this owner may have committed. An id is therefore added before its commit is
  * sent. Ids that a later owner writes do not matter, because the fence then refuses this owner's commits.

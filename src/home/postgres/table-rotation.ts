@@ -37,7 +37,7 @@ interface TableState {
   readonly inLast: number
   /**
    * The number of this table's segments (groups of consecutive outcomes), counted from the first, whose id fingerprints
-   * have been saved for the next owner to load (see fingerprint-pages.ts).
+   * have been saved for the next owner to load (see saved-id-fingerprints.ts).
    */
   readonly paged: number
 }

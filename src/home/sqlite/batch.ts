@@ -1,7 +1,7 @@
 /** The SQLite databases of one batch. The batch has one transaction on each file, and each savepoint spans all of the files. */
 import type { Database } from '../../databases/contract.ts'
 import { writeHandle } from '../../databases/sqlite/database-handles.ts'
-import type { PackedRows } from '../../databases/sqlite/methods/packed-rows.ts'
+import type { PackedRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
 import type { PackedCall } from '../../databases/sqlite/methods/database-methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'

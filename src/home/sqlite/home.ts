@@ -1,6 +1,6 @@
 /**
  * Implements the `Home` contract on one of the app's SQLite files. The methods read the stored records
- * (records/records.ts), or change them in a commit (commits.ts).
+ * (records/records.ts), or change them in a commit (commit-runner.ts).
  */
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
@@ -20,7 +20,7 @@ import type {
   StoredOutcome,
 } from '../contract.ts'
 import { zeroIfClosed } from '../batch-failures.ts'
-import { Commits, type HomeFiles } from './commits.ts'
+import { Commits, type HomeFiles } from './commit-runner.ts'
 import type { FileMarker } from './last-batch-marker.ts'
 import type { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'

@@ -7,7 +7,7 @@ import { repeatCount } from '../../../test/support/sample.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 import { createRandom, type Random } from '../../std/random.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
-import { testSeed as seed } from '../../testing/seed.ts'
+import { testSeed as seed } from '../../testing/random-seed.ts'
 import type { Entry, Home, RedriveResult, StoredOutcome } from '../contract.ts'
 import { allOf, commitOf, deadLetterOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
 

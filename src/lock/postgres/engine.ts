@@ -21,7 +21,7 @@ import {
   sharedLocationSql,
   type SchemaOptions,
   setUpSql,
-} from '../../connections/postgres/queue-lock-schema.ts'
+} from '../../connections/postgres/queue-and-lock-schema.ts'
 import { stepsRefusedSqlState } from '../../connections/postgres/migration-steps.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'

@@ -14,7 +14,7 @@
  * that is higher.
  */
 import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
-import { guardedScript, type SharedTables } from '../../connections/postgres/queue-lock-schema.ts'
+import { guardedScript, type SharedTables } from '../../connections/postgres/queue-and-lock-schema.ts'
 import type { Tables } from '../../connections/migration-steps.ts'
 
 /** Quotes a SQL identifier. The name must already be validated to contain no special characters. */

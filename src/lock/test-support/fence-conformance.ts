@@ -9,7 +9,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { FencedError, type Fenceable } from '../contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
-import { testSeed as seed } from '../../testing/seed.ts'
+import { testSeed as seed } from '../../testing/random-seed.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 
 /** Reads and writes named integer registers inside a transaction that has passed the fencing token check. */

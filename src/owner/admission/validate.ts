@@ -9,7 +9,7 @@ import type { Limits } from '../../app/options.ts'
 import { validateCaller, validateCommandInput } from '../../app/validate.ts'
 import type { CommandAddress, CommandMessage } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { parseJson } from '../../std/json/json-input.ts'
+import { parseJson } from '../../std/json/parse-json.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
 import { scopedId } from '../outcome.ts'
 

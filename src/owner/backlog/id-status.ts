@@ -124,7 +124,7 @@ export class IdStatus {
     const input = new RefusedInput(message)
     const mustKnow = message.again || !refusal.retryable
     // For a 'command-unknown' refusal, this process need not verify that it is still the owner. The node that received the
-    // request checks home itself before it tells the caller that a command name is unknown (`cluster/unknown-command-lookup.ts`).
+    // request checks home itself before it tells the caller that a command name is unknown (`cluster/remote-name-lookup.ts`).
     const mustBeOwner = message.again || (mustKnow && refusal.code !== 'command-unknown')
     // The command may have been refused because its caller is not allowed to send it. Such a caller must learn nothing about the
     // input that the id was first used with.

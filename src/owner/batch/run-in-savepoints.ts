@@ -4,7 +4,7 @@ import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { validateDecision } from './validate-handler-result.ts'
-import { type ClosableHandles, createClosableHandles } from './closable-handles.ts'
+import { type ClosableHandles, createClosableHandles } from './closable-database-handles.ts'
 import { isStorageError, isRowLocked, decideRetry, postpone } from '../failures/retry-policy.ts'
 import { readsSnapshot } from '../failures/constraint-violations.ts'
 import {

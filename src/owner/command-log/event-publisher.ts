@@ -14,7 +14,7 @@
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { LogEngine, LogEvent, LogWriter } from '../../command-log/contract.ts'
 import { isCausedBy } from '../../queue/contract.ts'
-import { toRefusedItem, type SendResult } from '../../queue/outbox/relay-appender.ts'
+import { toRefusedItem, type SendResult } from '../../queue/outbox/relay-publisher.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
 import { publish } from '../../std/diagnostics.ts'

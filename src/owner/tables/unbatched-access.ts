@@ -4,7 +4,7 @@
  */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
-import { TableAccess, type ReadCall } from './handler-run-base.ts'
+import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Binding, BoundTable, PredictedRow } from './declared-table-registry.ts'
 import { asArguments, sendWrites, type Write } from './row-writes.ts'

@@ -14,7 +14,7 @@ import { sqliteQueue } from '../sqlite/engine.ts'
 import { createQueue, type Delivery, type Queue } from '../index.ts'
 import { createRandom } from '../../std/random.ts'
 import { newDatabase, newVirtualHost } from '../../../test/support/shared-servers.ts'
-import { testSeed as seed } from '../../testing/seed.ts'
+import { testSeed as seed } from '../../testing/random-seed.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 
 const again = `HEADRACE_SEED=${seed} npx vitest run src/queue/consumer/failing-keys.long.test.ts`

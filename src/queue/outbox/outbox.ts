@@ -22,7 +22,7 @@ import type { InboxEngine, Transact } from './inbox.ts'
 import { newMessage, type PublishOptions } from '../message.ts'
 import { queueLimitTable } from '../options.ts'
 import { OutboxFeed, type OutboxItem, outboxTable as table } from './outbox-feed.ts'
-import { RelayAppender } from './relay-appender.ts'
+import { RelayAppender } from './relay-publisher.ts'
 import { Relay } from './relay.ts'
 import { outboxTables } from '../../connections/user-tables/inbox-outbox.ts'
 

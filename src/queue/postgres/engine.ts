@@ -4,7 +4,7 @@
  * Messages are durable once their transaction has committed with `synchronous_commit=on`. The engine needs a dedicated
  * session for LISTEN, which does not work through a connection pooler in transaction mode.
  */
-import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/queue-lock-schema.ts'
+import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/queue-and-lock-schema.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

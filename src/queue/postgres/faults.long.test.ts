@@ -9,7 +9,7 @@ import { createRandom } from '../../std/random.ts'
 import { type Server, serverMissing, startPostgres } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
-import { testSeed } from '../../testing/seed.ts'
+import { testSeed } from '../../testing/random-seed.ts'
 
 const missing = serverMissing('postgres')
 const noDisk = whyNoSmallDisk()

@@ -1,6 +1,6 @@
 /** The database functions for operator actions: cancel, reschedule, redrive, drop and purge. `sql.ts` describes the lock order. */
 import { purgeStepMessagesMax } from '../purge.ts'
-import { isRedrivableSql } from '../duplicate-id-upgrade.ts'
+import { isRedrivableSql } from '../legacy-duplicate-ids.ts'
 import { countRemovedSql, headOf, inPartition, deadLettersAmong, nowMsSql, plannerSettings, unsequenced, withId } from './query-plans.ts'
 import { dropOldStatuses, trackedIdsAndJobs } from './status-sql.ts'
 import { messageColumns as names, externalPositionBase } from './tables.ts'

@@ -17,7 +17,7 @@
  * A call with a lease that has ended raises SQLSTATE 'HR001'.
  */
 import { postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
-import { guardedScript, type SharedTables } from '../../connections/postgres/queue-lock-schema.ts'
+import { guardedScript, type SharedTables } from '../../connections/postgres/queue-and-lock-schema.ts'
 import type { Tables } from '../../connections/migration-steps.ts'
 import { sharedPartition } from '../contract.ts'
 import { hasHeaderSql, jobHeader } from '../reused-message-ids.ts'

@@ -1,5 +1,5 @@
 /** The SQL statements that the PostgreSQL queue engine sends. `sql.ts` defines the database functions that they call. */
-import { hiddenSql } from '../../connections/postgres/queue-lock-schema.ts'
+import { hiddenSql } from '../../connections/postgres/queue-and-lock-schema.ts'
 import { scheduleRecordSql } from './schedule-sql.ts'
 import { promotedMax, queueChannel, quoteIdentifier, sharedQueueTables } from './sql.ts'
 import { pollingStatements } from './polling-sql.ts'

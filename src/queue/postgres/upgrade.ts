@@ -14,7 +14,7 @@
 import { stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { defaultGroup } from '../contract.ts'
 import { lowestPartition } from '../partition.ts'
-import { repeatedIdReasonSql } from '../duplicate-id-upgrade.ts'
+import { repeatedIdReasonSql } from '../legacy-duplicate-ids.ts'
 import { messageColumns, tablesOfVersion1 } from './tables.ts'
 
 const replacedTables = ['part', 'place', 'message', 'delayed', 'trim']

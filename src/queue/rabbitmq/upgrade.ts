@@ -28,7 +28,7 @@ import { prefetchMax } from './inspection/browse.ts'
 import { brokerCall, queueStateOf, withChannel } from './channel-calls.ts'
 import { replyCode } from './errors.ts'
 import { definedPartitions, hasExchange, hasQueue } from './inspection/find-topic.ts'
-import { queueInUseError, moveQueue } from './move-queue.ts'
+import { queueInUseError, moveQueue } from './move-queue-messages.ts'
 import type { BrokerContext } from './leases/lease-token.ts'
 import {
   bindQueue,

@@ -7,7 +7,7 @@
 import type { StatementSyncInstance } from '@photostructure/sqlite'
 import { hasHeaderSql, jobHeader } from '../reused-message-ids.ts'
 import { trackHeader } from '../partition.ts'
-import { isRedrivableSql } from '../duplicate-id-upgrade.ts'
+import { isRedrivableSql } from '../legacy-duplicate-ids.ts'
 import { cancelledSql, donePrefix } from '../status/status-contract.ts'
 
 const fields = 'id, key, headers, body, published_at, available_at'

@@ -2,7 +2,7 @@
 import type { Tables } from '../../connections/migration-steps.ts'
 import { defaultGroup } from '../contract.ts'
 import { keylessPartitions } from '../partition.ts'
-import { repeatedIdReasonSql } from '../duplicate-id-upgrade.ts'
+import { repeatedIdReasonSql } from '../legacy-duplicate-ids.ts'
 
 const tablesOfVersion1 = `
 create table if not exists topic (

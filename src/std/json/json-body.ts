@@ -11,7 +11,7 @@
  */
 import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
-import { checkUtf8, type JsonSource, parseJson } from './json-input.ts'
+import { checkUtf8, type JsonSource, parseJson } from './parse-json.ts'
 import { jsonText } from './json-checks.ts'
 
 const quote = 0x22

@@ -10,7 +10,7 @@
  * Home stores these digests, so the algorithm must never change.
  */
 import { digestOf } from '../hash.ts'
-import { parseJson } from './json-input.ts'
+import { parseJson } from './parse-json.ts'
 
 /** The two halves of the latest result of `hashText` or `hashValue`. Module-level variables avoid allocating an object for each result. */
 let high = 0

@@ -1,6 +1,6 @@
 /** Defines and validates the limits of a coordinator and its transactions. The name of each limit includes its unit. */
 import { checkBounds, checkOrder, numberOption as number } from '../../std/options/bounds.ts'
-import type { Optional } from '../../std/options/optional-type.ts'
+import type { Optional } from '../../std/options/optional-members-type.ts'
 
 const hour = 3_600_000
 

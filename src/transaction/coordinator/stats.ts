@@ -2,7 +2,7 @@
  * Counts the results of transactions. For comparison, also predicts their success rates from the success rates of the
  * individual databases.
  */
-import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success.ts'
+import { measuredShare, type Share, successOfTry, successWithRetries } from '../../models/transaction-success-rate.ts'
 import type { Protocol } from './commit-protocol-planner.ts'
 
 export type AttemptEnd = 'committed' | 'aborted' | 'unknown'

@@ -17,7 +17,7 @@ import { writeHandle } from '../../databases/sqlite/database-handles.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { createRandom } from '../../std/random.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { testSeed as seed } from '../../testing/seed.ts'
+import { testSeed as seed } from '../../testing/random-seed.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import {
   type BranchCall,

@@ -23,7 +23,7 @@
 import type { Database } from '../../databases/contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Optional } from '../../std/options/optional-type.ts'
+import type { Optional } from '../../std/options/optional-members-type.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { singleValue } from '../../std/net/repeated-header.ts'
 import { gidPattern } from '../../databases/participant-contract.ts'

@@ -7,7 +7,7 @@
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Optional } from '../../std/options/optional-type.ts'
+import type { Optional } from '../../std/options/optional-members-type.ts'
 import type { CallLimits } from '../orchestrator/call-retry-limits.ts'
 import { checkKeys } from '../orchestrator/definition.ts'
 import { StepRefused } from '../orchestrator/journal.ts'

@@ -1,7 +1,7 @@
 /** The retry limits and the timeout for one call of a run, such as a saga step or a TCC `try`, `confirm` or `cancel`. */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Optional } from '../../std/options/optional-type.ts'
+import type { Optional } from '../../std/options/optional-members-type.ts'
 
 export interface CallLimits {
   /** How many times the call is retried after a transient failure. */

@@ -1,7 +1,7 @@
 /** Defines and validates the limits of an orchestrator. The name of each limit includes its unit. */
 import { checkBounds, checkNames, numberOption as number } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Optional } from '../../std/options/optional-type.ts'
+import type { Optional } from '../../std/options/optional-members-type.ts'
 import { checkDeployment } from '../coordinator/global-transaction-id.ts'
 
 const hour = 3_600_000

@@ -1,5 +1,5 @@
 /** The public interface of an orchestrator, which starts, awaits, inspects and redrives runs. */
-import type { Optional } from '../../std/options/optional-type.ts'
+import type { Optional } from '../../std/options/optional-members-type.ts'
 import type { RunStatus, SagaLog } from './log-contract.ts'
 import type { TransactionClock } from '../clock.ts'
 import type { RunDefinition } from './definition.ts'

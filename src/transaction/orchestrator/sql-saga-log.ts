@@ -37,7 +37,7 @@ import {
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
-import { LogTransactions } from './saga-log-transactions.ts'
+import { LogTransactions } from './saga-log-transaction-runner.ts'
 
 export interface ParticipantSagaLogOptions {
   /**

@@ -18,7 +18,7 @@ import { sampled } from '../../../test/support/sample.ts'
 import { sqliteSagaLog } from '../../entries/sqlite.ts'
 import { type SagaCrashPointName, sagaCrashPointNames } from '../../std/crash-point.ts'
 import { createRandom } from '../../std/random.ts'
-import { testSeed as seed } from '../../testing/seed.ts'
+import { testSeed as seed } from '../../testing/random-seed.ts'
 
 interface WorkerOutput {
   readonly started: string[]

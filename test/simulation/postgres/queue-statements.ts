@@ -5,7 +5,7 @@
 import { queueStatements } from '../../../dist/queue/postgres/statements.js'
 import { leaseLostSqlState, queueChannel } from '../../../dist/queue/postgres/sql.js'
 import { lastVersion } from '../../../dist/connections/migration-steps.js'
-import { sharedLocationSql } from '../../../dist/connections/postgres/queue-lock-schema.js'
+import { sharedLocationSql } from '../../../dist/connections/postgres/queue-and-lock-schema.js'
 import { queueTables, sharedQueueTables } from '../../../dist/queue/postgres/sql.js'
 import { allPartitions } from '../../../dist/queue/partition.js'
 import { world } from '../world.ts'

@@ -1,6 +1,6 @@
 /** Describes the tables that an app declares with `table()`, mostly from SHOW CREATE TABLE, which prints one column, index or constraint per line. */
 import type { ReadDatabase, Row } from '../../contract.ts'
-import { splitTableName } from '../../sql/validation.ts'
+import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { runQuery, columnSchemasOf, idsAfter, tableChangedError } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'

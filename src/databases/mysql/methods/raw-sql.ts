@@ -8,7 +8,7 @@ import type { SqlParameter } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { functionCallPattern, isPlainRead } from '../../../std/text/sql-text.ts'
 import { type ListExpansionOptions, expandLists } from '../../sql/list-parameters.ts'
-import { refuseSystemTables, statementRefusedError } from '../../sql/validation.ts'
+import { refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
 import { hexLiteral, literal, type Quote } from './values.ts'
 
 const refusedStatement =

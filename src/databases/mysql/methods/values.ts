@@ -8,7 +8,7 @@
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
-import { valueRefusedError } from '../../sql/validation.ts'
+import { valueRefusedError } from '../../sql/validate-sql-input.ts'
 
 /** The client library's function that escapes a string and puts it in quotes. */
 export type Quote = (text: string) => string

@@ -12,7 +12,7 @@ import { type ErrorContext, mysqlError } from '../../../connections/mysql/errors
 import { connectOutsidePool } from '../../../connections/mysql/pool.ts'
 import { migrationMsMax, retryWhileLocked } from '../../sql/migration-lock-retry.ts'
 import { withAppSchema } from '../../sql/system-tables.ts'
-import { layoutColumn, layoutOf, layoutsIn } from './naming-variants.ts'
+import { layoutColumn, layoutOf, layoutsIn } from './table-name-layouts.ts'
 import { createDatabaseIfMissing, moveTables, runDynamicSql } from './move.ts'
 import { type QueryFunction, findTableLocations, isMisplacedSql, locationError, quoted } from './location.ts'
 import { createMetaWithNoteSql, systemTablesIn } from './tables.ts'

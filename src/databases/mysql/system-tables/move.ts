@@ -5,7 +5,7 @@
  */
 import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { layoutColumn, layoutsIn, layoutOf, tableNamesOf } from './naming-variants.ts'
+import { layoutColumn, layoutsIn, layoutOf, tableNamesOf } from './table-name-layouts.ts'
 import { ownerSessionsQuery } from '../orphaned-sessions.ts'
 import { type QueryFunction, findTableLocations, locationError, quoted, qualifyTable, withNote } from './location.ts'
 import { parseXaRecover } from '../prepared-branches.ts'

@@ -4,7 +4,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-contract.ts'
 import type { Row } from '../../contract.ts'
 import { checkGid, decisionColumns, epochOutdatedError } from '../../sql/system-tables.ts'
-import type { Layout } from './naming-variants.ts'
+import type { Layout } from './table-name-layouts.ts'
 import type { Quote } from '../methods/values.ts'
 
 /** The maximum number of epochs in one statement. */

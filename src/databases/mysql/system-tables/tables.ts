@@ -1,6 +1,6 @@
 /**
  * Defines Headrace's own tables in MySQL and MariaDB, as migration steps (`connections/migration-steps.ts`). Version 1
- * has two layouts (`naming-variants.ts`). Any later step must work on both layouts, and must name its tables with
+ * has two layouts (`table-name-layouts.ts`). Any later step must work on both layouts, and must name its tables with
  * `qualifyTable`.
  */
 import type { Tables } from '../../../connections/migration-steps.ts'

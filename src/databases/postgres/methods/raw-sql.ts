@@ -1,6 +1,6 @@
 /** Converts an app's `sql` templates into PostgreSQL statements, and refuses the statements that an app may not run. */
 import { firstWordIndex } from '../../../std/text/sql-text.ts'
-import { refuseSystemTables, statementRefusedError } from '../../sql/validation.ts'
+import { refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
 
 const refusedWord =
   /^(begin|start|commit|end|rollback|abort|savepoint|release|prepare|deallocate|set|reset|discard|create|alter|drop|truncate|vacuum|analyze|reindex|cluster|refresh|listen|unlisten|notify|copy|grant|revoke|comment|reassign|security|declare|checkpoint|load|import)\b/i

@@ -9,7 +9,7 @@
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
-import { valueRefusedError } from '../../sql/validation.ts'
+import { valueRefusedError } from '../../sql/validate-sql-input.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 
 const oid = { bool: 16, bytea: 17, int8: 20, int2: 21, int4: 23, oid: 26, float4: 700, float8: 701, timestamp: 1114, timestamptz: 1184 }

@@ -30,11 +30,11 @@ import {
   refuseSystemTables,
   statementRefusedError,
   valueRefusedError,
-} from '../../sql/validation.ts'
+} from '../../sql/validate-sql-input.ts'
 import { allRows, type BindValue, isTooLarge, semicolons } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
-import { type PackedRows, packRows } from './packed-rows.ts'
+import { type PackedRows, packRows } from './flattened-row-values.ts'
 import { predicatesOf, TableKeys } from '../catalog/table-keys.ts'
 
 /** A call of a database method, with its row arguments in the form of `PackedRows`. */

@@ -9,8 +9,8 @@
  */
 import type { Row, SqlValue } from '../../contract.ts'
 import { escapeForDisplay } from '../../../std/text/escape.ts'
-import type { IdentifierQuoter } from '../../sql/validation.ts'
-import type { PackedRows } from './packed-rows.ts'
+import type { IdentifierQuoter } from '../../sql/validate-sql-input.ts'
+import type { PackedRows } from './flattened-row-values.ts'
 
 export const isLargeInteger = (value: SqlValue | undefined): value is number =>
   typeof value === 'number' && value !== (value | 0) && Number.isSafeInteger(value)

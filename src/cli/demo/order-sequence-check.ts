@@ -3,7 +3,7 @@
  * the rows were written, the client's timestamps, and the reasons for rejections.
  */
 import type { OrderRow, SaleState } from './read-sale-state.ts'
-import { orderId, type SalePlan } from './sale-plan.ts'
+import { orderId, type SalePlan } from './sale-data-generator.ts'
 import type { OrderRecords } from './order-records.ts'
 
 /**

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { computePlan } from './plan.ts'
+import { computePlan } from './compute-capacity-plan.ts'
 
 const rates = { nodePerSecond: 4_000, ownerPerSecond: 15_000, batches: null }
 

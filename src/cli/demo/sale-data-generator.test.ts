@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { orderId, orderIndex, orderInput, planSale } from './sale-plan.ts'
+import { orderId, orderIndex, orderInput, planSale } from './sale-data-generator.ts'
 
 const options = { seed: 1, orders: 5_000, skus: 8, buyers: 100, stock: null }
 

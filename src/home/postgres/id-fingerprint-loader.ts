@@ -1,6 +1,6 @@
 /**
  * Loads the fingerprints (short hashes) of the command ids in one segment of an outcome table, while a new owner is
- * already applying batches. Reads the fingerprints that were saved for the segment (fingerprint-pages.ts) if they exist, and the
+ * already applying batches. Reads the fingerprints that were saved for the segment (saved-id-fingerprints.ts) if they exist, and the
  * table's index otherwise. Failed reads are retried indefinitely.
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'

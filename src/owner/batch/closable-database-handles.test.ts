@@ -11,7 +11,7 @@ import { postgres } from '../../entries/postgres.ts'
 import { accept, command, type Database, defineApp, query, reject } from '../../index.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { createClosableHandles } from './closable-handles.ts'
+import { createClosableHandles } from './closable-database-handles.ts'
 
 const missing = serverMissing('postgres')
 const schema = `create table if not exists gift (n bigint not null);

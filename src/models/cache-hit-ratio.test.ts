@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { zipf } from '../testing/request-traces.ts'
+import { zipf } from '../testing/synthetic-cache-workloads.ts'
 import { createCache } from '../cache/index.ts'
-import { type CacheRun, type DrawnKey, predictCache } from './cache.ts'
+import { type CacheRun, type DrawnKey, predictCache } from './cache-hit-ratio.ts'
 
 interface Story {
   readonly keys: number

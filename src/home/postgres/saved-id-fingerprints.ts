@@ -2,7 +2,7 @@
  * Saves the id fingerprints of each completed segment of outcomes in *pages* (rows of `headrace_id_page`), so that the
  * next owner can load them in seconds.
  *
- * Without pages, the next owner reads the segment's database index (load-fingerprints.ts). That index is eight times as
+ * Without pages, the next owner reads the segment's database index (id-fingerprint-loader.ts). That index is eight times as
  * large and is stored on disk in random order. It is also not cached, because batches touch only the newest segment.
  *
  * The pages of a segment form a chain. Each page contains the segment's fingerprints from a range of shards of the
@@ -16,10 +16,10 @@
  */
 import { pause } from '../../std/async/backoff.ts'
 import { shardCount } from '../fingerprint-index.ts'
-import type { WriteRotation } from './commit-changes.ts'
+import type { WriteRotation } from './commit-statement-collector.ts'
 import * as sql from './outcome-statements.ts'
 import type { PostgresOutcomes, Segment } from './outcomes.ts'
-import { type LocatorSource, retryUntilClosed } from './load-fingerprints.ts'
+import { type LocatorSource, retryUntilClosed } from './id-fingerprint-loader.ts'
 import { needsPages, cycleName, withPages } from './table-rotation.ts'
 
 /**

@@ -6,7 +6,7 @@
  * single owner process on one node applies all commands.
  */
 import { type BatchTime, kneeRatePerSecond, predictLanes } from '../../models/batch-queueing-model.ts'
-import { successOfTry } from '../../models/transaction-success.ts'
+import { successOfTry } from '../../models/transaction-success-rate.ts'
 
 export interface Rates {
   /**

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { createRandom } from '../std/random.ts'
-import { measuredShare, successOfTry, successWithRetries } from './transaction-success.ts'
+import { measuredShare, successOfTry, successWithRetries } from './transaction-success-rate.ts'
 
 describe('the success probability of a transaction across several databases', () => {
   it('is the product of the success probabilities of the databases', () => {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { withoutPasswords } from './action-wrapper.ts'
+import { withoutPasswords } from './subcommand-runner.ts'
 import { suggestCommand } from '../queue/suggested-commands.ts'
 
 it.each([

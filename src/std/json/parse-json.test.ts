@@ -5,7 +5,7 @@ import { repeatCount } from '../../../test/support/sample.ts'
 import { utf8Of } from './encoding.ts'
 import { errorMessage } from '../errors/thrown-values.ts'
 import { findJsonSyntaxError } from './json-syntax-error.ts'
-import { decodeUtf8, parseJson } from './json-input.ts'
+import { decodeUtf8, parseJson } from './parse-json.ts'
 
 const source = { name: 'It' }
 const read = (input: string | Buffer): unknown => parseJson(decodeUtf8(utf8Of(Buffer.from(input as string)), source), source)
