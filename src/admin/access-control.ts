@@ -69,7 +69,8 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
     }
     done()
   })
-  // Remove the key file while this server still holds the port. After that, the file may belong to the next node that listens on the port.
+  // Remove the file with the admin access key while this server still holds the port. After that, the file may belong to the next
+  // node that listens on the port.
   fastify.addHook('preClose', (done) => {
     // A worker of Node's `cluster` module leaves the admin key file in place, because other workers may still be listening on this port.
     if (!cluster.isWorker) for (const [listener, key] of writtenKeys) removeAdminKey(listener, key)
@@ -79,8 +80,8 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
   return (request) => {
     if (!isLocalRequest(request))
       return 'This node has no admin token, so it accepts admin requests only from its own machine: at localhost or a loopback address, and not through a proxy or a browser. Send the request from that machine, or start the node with an admin token and send the token.'
-    // Accept only admin keys from files that this server has written. A key from an older file may have been sent to another
-    // process that listened on the port in the meantime.
+    // Accept an admin key (the secret for admin requests) only if this HTTP server has written its key file. A client may have
+    // sent an older key to another process that listened on the same port in the meantime.
     const currentKeys = [...writtenKeys.keys()].map((listener) => ({ listener, key: readTrustedAdminKey(listener) }))
     if (currentKeys.some(({ key }) => hasBearerSecret(request, key))) return null
     const [first] = currentKeys

@@ -54,9 +54,12 @@ export interface TableAppender<New> {
   insert(row: New): void
 }
 
-/** The methods that a command can call on a table with a key. Writes return nothing, and take effect only if the command is accepted. */
+/**
+ * The methods that a command can call on a table that has key columns. Writes return nothing, and take effect only if
+ * the command's handler returns `accept()`.
+ */
 export interface TableWriter<R, Key extends keyof R, New = Partial<R>> extends TableReader<R, Key>, TableAppender<New & Pick<R, Key>> {
-  /** Reserves an unused key value. The key must be a single integer column. The reserved ids may have gaps. */
+  /** Reserves an unused id for a new row. The table's key must be a single integer column. The reserved ids may have gaps. */
   nextId(): Promise<R[Key]>
   /** Sets columns of the row with this key. Does nothing if there is no such row. */
   update(key: TableKey<R, Key>, changes: Partial<Omit<R, Key>>): void

@@ -160,7 +160,8 @@ export function removeOnExit(file: string): () => void {
     stdio: ['pipe', 'ignore', 'ignore'],
     detached: true,
   })
-  // Errors of the watchdog process are ignored, because the caller still deletes the file during normal operation.
+  // Ignore errors of the watchdog process. It only has to delete the file if this process dies, because the caller deletes the
+  // file itself during normal operation.
   watcher.on('error', () => {})
   watcher.stdin?.on('error', () => {})
   return () => watcher.stdin?.end('\n')

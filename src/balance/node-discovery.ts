@@ -93,9 +93,11 @@ export class NodeDiscovery {
   }
 
   /**
-   * Returns the node with its resolved addresses, or the reason why a balancer cannot use the node. `routes` describes
-   * the node that supplied the list of nodes: it is the URL path at which that node mounts Headrace's server plugin, or
-   * null if that node runs Headrace's own server.
+   * Returns a listed node with its resolved addresses, or the reason why a balancer cannot use it.
+   *
+   * Every listed node must serve its routes in the same way as the source, which is the node that supplied the list.
+   * `routes` is the URL path at which the source mounts Headrace's server plugin, or null if the source runs Headrace's
+   * own server.
    */
   async #locate(
     { name, state, url, operationsUrl, ownServer }: NodesDocument['nodes'][number] & Urls,

@@ -86,7 +86,8 @@ export async function startBalancer(options: BalanceOptions): Promise<RunningBal
 
 /**
  * Returns a configuration for users who start the balancer themselves. The configuration contains the current nodes. If
- * `running` specifies a socket or an include file, the configuration is set up to receive node updates that way.
+ * the option `running` names an HAProxy runtime socket or an nginx include file, the balancer is configured to receive
+ * changes to the node list through that socket or file.
  */
 export async function configurationOf(options: BalanceOptions, endpoint: Endpoint): Promise<string> {
   const { program, running, nodes, adminToken, weights } = options
@@ -192,8 +193,8 @@ const describeNodes = (nodes: readonly ListedNode[]): string => nodes.map(({ nam
  * a while. Its target accepts requests if either entry does.
  */
 function targetsOf(nodes: readonly ListedNode[], weights: BalanceOptions['weights'] = {}): Target[] {
-  // If no node is ready, send requests to the nodes that are listed as 'gone'. When all nodes seem gone, their real state is
-  // unknown. They have lost their database, and they keep requests waiting until the database is back.
+  // If no node is ready, send requests to the nodes that are listed as 'gone', because they may still be running. Nodes that have
+  // lost their database all seem gone, but they keep requests waiting until the database is back.
   const acceptingStates: ReadonlySet<ListedNode['state']> = new Set([nodes.some(({ state }) => state === 'ready') ? 'ready' : 'gone'])
   const targets = new Map<string, Target>()
   for (const node of nodes) {

@@ -77,9 +77,8 @@ export interface FillRequest {
   /** If true, also raises the key's version floor to `version`, because the value being set is the newest one. */
   readonly raise: boolean
   /**
-   * True if the previously cached value was invalidated through one of its tags or through its namespace. This refers
-   * to the value that was cached when this load acquired its lease. The newly loaded value may then replace it even
-   * with a lower version.
+   * True if the value that was cached when this load acquired its lease had been invalidated through a tag or through
+   * its namespace. The newly loaded value may then replace that value, even with a lower version.
    */
   readonly replaces?: boolean
   readonly body: Uint8Array
@@ -141,7 +140,7 @@ export interface CacheStore {
    * the version floor, or if the lease for loading it has been lost.
    */
   fill(request: FillRequest): Promise<FillAnswer>
-  /** Releases a load lease without storing a value, and wakes the waiting callers. */
+  /** Releases the lease for loading a cache key's value, without storing a value. Wakes the callers that wait for the value. */
   release(key: string, token: string): Promise<void>
   /** Applies invalidations, and resolves when all of them have taken effect. An invalidation with a version is idempotent. */
   change(changes: readonly Change[], floorKeepMs: number): Promise<void>
@@ -174,8 +173,8 @@ export interface CacheBus {
   /** Joins the cache's invalidation bus, and keeps retrying if that fails. The returned promise reports the result of the first attempt. */
   join(listener: BusListener): Promise<void>
   /**
-   * Returns the time, on the clock of `performance.now()`, until which this node is guaranteed to miss no message.
-   * Returns 0 while disconnected. The time moves earlier if the machine is suspended.
+   * Returns the time, on the clock of `performance.now()`, until which this node is guaranteed to miss no cache
+   * invalidation. Returns 0 while disconnected. The time moves earlier if the machine is suspended.
    */
   trustedUntil(): number
   /**
@@ -188,9 +187,8 @@ export interface CacheBus {
 
 export interface BusListener {
   /**
-   * True if this node relies on receiving every cache invalidation for as long as it holds its lease from the
-   * invalidation bus. If the bus may have lost track of such nodes, `publish` also waits until their leases have
-   * expired.
+   * True if this node must not miss any cache invalidation while it holds a lease from the invalidation bus. The bus
+   * may lose track of which nodes hold such leases. In that case, `publish` also waits until those leases have expired.
    */
   readonly strict?: boolean
   /** Applies a message from another node. The message must have taken full effect when this method returns. */

@@ -20,7 +20,10 @@ interface CopyStep {
 export class DefensiveCopies {
   readonly #steps: readonly CopyStep[]
 
-  /** Wraps a value that a caller could modify. Returns an immutable value unchanged. */
+  /**
+   * If a caller could modify the cached value, wraps it in an object that makes a copy for each caller. Returns an
+   * immutable value unchanged.
+   */
   static of(value: unknown): unknown {
     if (!isObject(value) || value instanceof DefensiveCopies) return value
     const mutable = findMutableObjects(value)
@@ -130,8 +133,9 @@ function plainStep(object: object, indexes: ReadonlyMap<unknown, number>): CopyS
     const index = indexes.get(template[name])
     if (index === undefined) continue
     links.push({ name, index })
-    // The shallow copy from which later copies are made (`template`) must not refer to the original nested object. Otherwise that
-    // object would stay in memory in addition to its copy.
+    // `template` is a shallow copy of a cached object, from which the callers' copies are made. This property refers to a nested
+    // object that is copied separately. Clear the property, so that the original nested object does not stay in memory in
+    // addition to its copy.
     template[name] = null
   }
   return {

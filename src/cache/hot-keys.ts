@@ -20,12 +20,12 @@ const halveAfter = 65_536
 
 export class HotKeys {
   readonly #max: number
-  /** Maps a namespace and a key to an index in `#names` and `#counts`. */
+  /** Maps a cache namespace and a key to the array index of that key's name (in `#names`) and request count (in `#counts`). */
   readonly #indexes = new Map<string, Map<string, number>>()
   readonly #names: { readonly namespace: string; readonly key: string }[] = []
   /**
-   * The request count of each tracked cache key. The counts are in a separate typed array, because every sample of an
-   * untracked key scans them for the minimum.
+   * The request count of each tracked cache key. The counts are in a separate typed array so that they are fast to
+   * scan. They are scanned for the lowest count whenever a sampled request is for a key that is not tracked yet.
    */
   readonly #counts: Uint32Array
   #total = 0

@@ -86,8 +86,9 @@ export class LocalState {
   }
 
   /**
-   * Stores a value in L1, unless L1 has a valid, fresh entry with a higher version. An expired entry is always
-   * replaced, because the load of a deleted row has no version to compete with.
+   * Stores a value in the in-process tier (L1), unless L1 has a valid, fresh entry with a higher version. An expired
+   * entry is always replaced. Its database row may have been deleted, and the new value then has no version and could
+   * never pass the version check.
    *
    * `force` skips the version check. It is for a value that the caller sets without a version, or that the shared store
    * has accepted.

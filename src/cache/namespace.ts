@@ -217,7 +217,10 @@ export class Namespace {
     return this.#change([{ kind: 'tag', name: allKeysTag, version: null }])
   }
 
-  /** Applies several invalidations together, with one message to the store and one message to the bus. */
+  /**
+   * Applies several cache invalidations together. Sends one message to the shared store, and one message to the bus
+   * that notifies other nodes.
+   */
   async change(changes: readonly Change[]): Promise<void> {
     for (const { kind, name, version } of changes) {
       checkKey(kind, name)

@@ -75,7 +75,7 @@ export interface GetOptions extends Optional<GetNumbers> {
   readonly tags?: readonly string[] | undefined
   /** The lowest version that the returned value may have. Use it to read your own writes. */
   readonly minVersion?: number | undefined
-  /** Aborting this signal stops the caller from waiting. The load itself continues. */
+  /** Aborting this signal stops the caller from waiting for the value. The cache still finishes loading the value. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -91,7 +91,7 @@ export interface SetOptions {
 
 /** The metadata that a load function can return together with its value. */
 export interface About {
-  /** The version that the load read. Default: the key's version floor at the time when the load started. */
+  /** The version of the value that was loaded for the cache. Default: the key's version floor at the time when the load started. */
   readonly version?: number | undefined
   /** How long the value is fresh, in milliseconds. With 0, the value is not cached. Default: the TTL of the get. */
   readonly ttlMs?: number | undefined

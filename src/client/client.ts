@@ -88,8 +88,8 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
 }
 
 /**
- * Calls `getHeaders`, and returns the call with these headers and with its remaining timeout. Throws 'request-timeout',
- * 'wait-aborted', or the error that `getHeaders` throws.
+ * Returns a copy of the request `call`, with the headers from `getHeaders`, and with its timeout reduced by the time
+ * spent waiting for them. Throws 'request-timeout', 'wait-aborted', or the error that `getHeaders` throws.
  */
 async function withResolvedHeaders(
   getHeaders: () => GivenHeaders | Promise<GivenHeaders>,
@@ -120,8 +120,8 @@ function isThenable(fields: GivenHeaders | Promise<GivenHeaders>): fields is Pro
 type Send = (name: string, input: unknown, options?: WithAnyHeaders<CallOptions>) => Promise<unknown>
 
 /**
- * Matches one dot-separated segment of a command or query name. The proxy ignores other property names, such as
- * `toJSON`, because the runtime and tools look them up.
+ * Matches one dot-separated segment of a command or query name. The client's `Proxy` object turns such property names
+ * into calls. It ignores other property names, such as `toJSON`, because the runtime and tools look them up.
  */
 const nameSegmentPattern = /^[a-z0-9_-]+$/
 

@@ -15,7 +15,7 @@ function rootCauseOf(error: unknown): unknown {
 
 /**
  * Returns the code or message of the root cause, which decides whether a request is retried. The inner errors of an
- * aggregate error are ignored, because one unsent attempt does not prove that the other attempts were unsent.
+ * aggregate error are ignored. Each describes only one attempt, so it cannot prove that no attempt sent the request.
  */
 function errorCodeOf(error: unknown): string {
   const root = rootCauseOf(error)

@@ -47,9 +47,9 @@ export function platformFetch(): Fetch {
     const redirects = reply.status >= 300 && reply.status <= 308
     if (!redirects && reply.headers.get('content-encoding') === null) return reply
     fetchOnlyOrigins.add(origin)
-    // Repeat a redirected request or a GET with the real `fetch`. Do not repeat a command whose response is compressed, because
-    // the command has already taken effect. The retry is left to the caller, which then knows that the command may have been
-    // applied.
+    // The response is a redirect or is compressed, which only the real `fetch` can handle. Repeat a redirected request or a GET
+    // with the real `fetch`. Do not repeat a command whose response is compressed, because the command has already taken effect.
+    // The retry is left to the caller, which then knows that the command may have been applied.
     return redirects || init.method === 'GET' ? globalThis.fetch(url, init) : reply
   }
 }

@@ -13,11 +13,14 @@ import { errorMessage, isInstance } from '../std/errors/thrown-values.ts'
 import { ClientError } from './error.ts'
 
 export interface QueryParameters {
-  /** The query string that preserves all types, so that the schema receives the same input as from `app.query`. */
+  /**
+   * The URL query string that preserves the types of all input values. The query's input schema then receives the same
+   * input as from a direct call of `app.query`.
+   */
   readonly exact: string
   /**
-   * The query string with every value as a string and null fields omitted, for a schema that parses strings. Null if
-   * this form would be the same as the type-preserving form `exact`, or would lose part of the input.
+   * An alternative query string, for an input schema that parses strings: every value is a string, and null fields are
+   * omitted. Null if it would equal the type-preserving query string (`exact`), or would lose part of the input.
    */
   readonly asText: string | null
 }

@@ -44,8 +44,8 @@ export interface Request<Result> {
   /** If true, the first attempt that times out keeps running, and its reply is still accepted. Only for read-only requests. */
   readonly keepsRunning?: boolean
   /**
-   * If set, the request is also sent to another node when its node becomes unresponsive. `isRefusal` returns true for a
-   * response that refuses only one attempt, so that a concurrent attempt may still succeed.
+   * If set, the request is also sent to a second node when the first node becomes unresponsive. `isRefusal` returns
+   * true if a response is only a refusal by one node. The attempt on the other node may then still succeed.
    */
   readonly hedge?: { readonly kind: 'command' | 'query'; readonly isRefusal: (result: Result, reply: Reply) => boolean } | undefined
   /** Called with each reply that causes a retry. */
@@ -208,11 +208,12 @@ export class RetryLoop {
   }
 
   /**
-   * Makes further attempts while a timed-out attempt keeps running. The first final response wins, and the other
-   * attempts are aborted. A refusal is returned only after both the slow attempt and the further attempts have ended.
+   * Makes further attempts of a request while a slow attempt, which has timed out, keeps running. The first final
+   * response wins, and the other attempts are aborted. A refusal is returned only after both the slow attempt and the
+   * further attempts have ended.
    *
-   * `shouldRetry` is true if the slow attempt failed on a node that had been unresponsive. That node may well serve the
-   * next attempt.
+   * In the result, `shouldRetry` is true if the slow attempt finally failed on a node that had been unresponsive. That
+   * node may be working again, so another attempt is worthwhile.
    */
   async #hedge<Result>(
     inFlight: InFlightRequest,

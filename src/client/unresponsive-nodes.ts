@@ -119,8 +119,9 @@ export class UnresponsiveNodeDetector {
     for (const waits of this.#waits.values()) {
       const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
       if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0 })
-      // Ignore other nodes' responses until this node has been silent for half of `silentMsMax`. Earlier responses may already
-      // have been in transit when all nodes stopped responding, so they do not prove that another node works.
+      // A response from another node suggests that only the silent node has a problem. Count such a response only after the
+      // silence has lasted half of `silentMsMax`. An earlier response may already have been in transit when all nodes stopped
+      // responding.
       else if (hasServed && silentMs >= silentMsMax / 2) waits.otherServedAtMs ??= silentMs
       if (silentMs >= silentMsMax) this.#hedgeRequests(waits, silentMs)
     }

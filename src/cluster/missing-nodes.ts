@@ -6,8 +6,8 @@
  *   up ──no heartbeat──> missing ──sends a heartbeat, or is replaced──> no longer missing
  *    └──shuts down cleanly──> not reported
  *
- * A restarted node may have a new name. So each node that appears replaces one entry: the entry with its own name,
- * otherwise that of a node that has just shut down, otherwise that of a dead node.
+ * A restarted node may have a new name. So each node that appears counts as the replacement of one earlier node: the
+ * node with the same name, otherwise a node that has just shut down, otherwise a dead node.
  */
 import type { ClusterState } from '../home/cluster-contract.ts'
 import type { ClusterHealthMetrics } from '../link/health-contract.ts'

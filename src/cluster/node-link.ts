@@ -58,13 +58,17 @@ const resendDelayMs = 100
  */
 const partitionedAfterMs = 1_000
 /**
- * How long a command that only nodes with a newer app version define may wait while none of those nodes can become the
- * owner, in milliseconds. The command is then refused. Until then, it blocks later commands with the same key.
+ * Some commands are defined only by nodes with a newer app version. This is how long such a command may wait while none
+ * of those nodes can become the owner, in milliseconds. The command is then refused. Until then, it blocks later
+ * commands with the same key.
  */
 const ineligibleMsMax = 5_000
 /** A node is listed as 'gone' after this long without a heartbeat, in milliseconds. */
 const silentMsMax = 2_000
-/** The poll interval while a request for the list of nodes waits for a node to prove that it uses this database, in milliseconds. */
+/**
+ * Before this node lists the nodes, it waits for them to prove that they use the same home database. This is the poll
+ * interval during that wait, in milliseconds.
+ */
 const challengePollMs = 25
 
 /** The error codes that mean that the responding node is no longer the owner. */
@@ -140,9 +144,9 @@ export class NodeLink implements Link, CommandHolder {
 
   hold(command: PendingCommand, error: HeadraceError): boolean {
     const { role } = this.#ownership
-    // If this node has shut down, or is stopping while it is the owner, do not hold the command for a later owner, because none
-    // will receive it. The exception is a command that a former owner refused with 'owner-changed', which this node still
-    // applies.
+    // Do not keep the command waiting for a later owner if no later owner will receive it. That is the case if this node has shut
+    // down, or is the owner and is stopping. However, a stopping owner still applies a command that a former owner refused with
+    // 'owner-changed', so keep such a command.
     const isLast = role === 'ended' || (role === 'owner' && this.#lifetime.isClosed && error.code !== 'owner-changed')
     if (isLast || this.#pending.size >= waitingMax) return false
     // The command was already stored in home when the owner released home, so the next owner can report its outcome.
@@ -173,7 +177,7 @@ export class NodeLink implements Link, CommandHolder {
     if (!HeadraceError.is(error) || error.code !== 'command-unknown') throw error
     if (this.#nextOwnerDefines(command)) return
     const refusal = await this.unknownCommandError(command, error)
-    // Check again, because this node may have learned of the next owner during the wait above.
+    // Check again whether the next owner defines the command, because this node may have learned of the next owner during the wait above.
     if (!this.#nextOwnerDefines(command)) throw refusal
   }
 

@@ -48,8 +48,9 @@ export interface RunningApp extends Link {
 }
 
 /**
- * An app's `outcomesMax` of at least this value is always honored, and never replaced by the current default. This
- * value was the default of an earlier release, so a home may have recorded it even though its app never set the option.
+ * If an app's `outcomesMax` is below this value and unchanged since home imported the data of version 0.1.0, the
+ * current default replaces it. A setting of at least this value is always honored. This value was the default of an
+ * earlier release, so a home may have recorded it even though its app never set the option.
  */
 const alwaysHonoredOutcomesMin = 50_000_000
 

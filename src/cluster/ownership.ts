@@ -204,7 +204,8 @@ export class OwnershipController {
     for (const node of nodes)
       if (this.heartbeats.failureDetector.silentMs(node.name) > nodeExpiryMs) detach(home.removeNode(node).catch(ignoreError))
     const isDraining = nodes.some((node) => node.name === name && node.draining)
-    // Home can name this node as its own successor, if the node's request for ownership arrived after it had already taken over.
+    // Home can name this node as its own successor. That happens if the node's request for ownership reached home after the node
+    // had already become the owner.
     const namedSuccessor = ownership.successor === name ? null : ownership.successor
     const next = namedSuccessor ?? (isDraining ? this.successor : null)
     if (next !== null) this.#startTransition(() => this.#handOver(next))
@@ -317,7 +318,7 @@ export class OwnershipController {
     } catch (error) {
       if (owner !== null) this.#stopInBackground(owner)
       if (!HeadraceError.is(error) || (!overtakenCodes.has(error.code) && error !== lost)) throw error
-      // This node was the named successor, but was too slow to take over.
+      // The previous owner named this node as its successor, but this node was too slow to take over.
       if (clusterState.ownership?.closed === true && clusterState.ownership.successor === dependencies.name)
         this.#eligibility.recordFailure()
       this.#standBy()

@@ -1,14 +1,14 @@
 /**
- * Verifies that the nodes listed in home use this same database. A copy of a database contains the node rows of the
- * original, and the key for their links.
+ * Verifies that the nodes listed in home use this same database, and not a copy of it. A copy contains the node rows of
+ * the original, and also the secret that authenticates links between nodes.
  *
  * Each process generates a random challenge, which no older copy can contain, and writes it into its row. In the same
  * row, the process echoes the challenges that it reads in the other rows. A node that echoes our challenge has both
- * read and written this database, and is called proven. The key of a link is derived from the challenges of both nodes,
- * so a process that later listens at the same address does not have the key.
+ * read and written this database, and is called proven. The pre-shared key of a link is derived from the secret and the
+ * challenges of both nodes. So a process that later listens at the same address does not have that key.
  *
- * Nodes of version 0.2.0 echo no challenges, and use home's key directly. Such a node is proven when its heartbeats
- * keep advancing, unless a logical replication subscription could have copied those heartbeats.
+ * Nodes of version 0.2.0 echo no challenges, and use the secret directly as the pre-shared key. Such a node is proven
+ * when its heartbeats keep advancing, unless a logical replication subscription could have copied those heartbeats.
  */
 import { createHmac, randomBytes } from 'node:crypto'
 import type { ClusterState, NodeInfo, NodeRow } from '../home/cluster-contract.ts'
@@ -37,8 +37,8 @@ interface PeerObservation {
   readonly since: number
   readonly lastHeartbeat: number
   /**
-   * The number of heartbeats observed from this process. A heartbeat does not count if logical replication may have
-   * copied it from another database.
+   * The number of heartbeats that this node has seen from the other node's process. A heartbeat does not count if
+   * logical replication may have copied it from another database.
    */
   readonly heartbeatCount: number
 }
@@ -106,10 +106,10 @@ export class PeerChallenge {
     return { identity: this.#challenge, psk: this.#deriveKey(challenge, this.#challenge) }
   }
 
-  /** Returns the key that a connecting node with this identity must have. Returns null if this database lists no such node. */
+  /** Returns the TLS pre-shared key that a connecting node with this identity must have. Returns null if home lists no such node. */
   keyFor(identity: string): Buffer | null {
     const { nodes, secret } = this.#clusterState
-    // The secret from which the link keys are derived is empty until home has had its first owner.
+    // The keys that authenticate links between nodes are derived from this secret. It is empty until home has had its first owner.
     if (secret === '') return null
     if (identity !== legacyIdentity) return this.#echoedChallenges.includes(identity) ? this.#deriveKey(this.#challenge, identity) : null
     return nodes.some((node) => node.about.challenge === undefined && this.isProven(node)) ? this.#homeKey : null

@@ -20,7 +20,7 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
  * fails. In milliseconds.
  */
 const stabilizationMs = 2_000
-/** The delay between two checks of an owner's missing prerequisites, in milliseconds. */
+/** The delay before a node checks again whether it meets the prerequisites for becoming the owner, in milliseconds. */
 const retryDelayMs = 750
 /** The maximum length of the problem description in a heartbeat, in characters. */
 const reasonCharactersMax = 1_000
@@ -59,7 +59,7 @@ export class NodeReadiness {
     this.#dependencies = dependencies
   }
 
-  /** Starts monitoring. Called when this node begins to send heartbeats. */
+  /** Starts monitoring whether writes to this node would fail. Called when this node begins to send heartbeats. */
   start(lifetime: Lifetime): void {
     lifetime.every(pollMs, 'idle', () => this.#poll())
   }

@@ -21,7 +21,10 @@ const unreachableMsMax = 5_000
 /** The commands that this node holds back and is not currently sending to any owner. */
 export interface PendingQueue {
   readonly size: number
-  /** Returns true if a command with this name must wait on this node, possibly behind other pending commands. */
+  /**
+   * Returns true if this node must hold back a command with this name instead of sending it to the owner, for example
+   * because earlier commands are still held back.
+   */
   mustWait(command: string): boolean
   /** Resends the pending commands. Called when a new owner is available. */
   resend(): void

@@ -18,7 +18,10 @@ import type { HeadraceError } from '../std/errors/errors.ts'
 import { fieldOf } from '../std/errors/thrown-values.ts'
 
 export interface LogCapabilities {
-  /** True if a reader resumes from positions that are stored in home. If false, messages are redelivered until they are acknowledged. */
+  /**
+   * True if reading the log resumes from positions that are stored in home. If false, messages are redelivered until
+   * they are acknowledged.
+   */
   readonly positions: boolean
   /**
    * True if a page of events is published atomically with a receipt that lists those events, and a new writer fences
@@ -35,8 +38,8 @@ export interface LogEngine {
   /** Returns the topics from which the app's commands are read. This call does not contact a server. */
   commandTopics(app: string): readonly string[]
   /**
-   * Opens a reader. Rejects if the log does not respond, or if a topic is missing or unsuitable. The caller is
-   * responsible for retrying.
+   * Opens a `LogReader`, which reads commands from the log. Rejects if the log does not respond, or if a topic is
+   * missing or unsuitable. The caller is responsible for retrying.
    */
   reader(options: ReaderOptions): Promise<LogReader>
   /**
@@ -56,11 +59,11 @@ export interface ReaderOptions {
 
 export interface LogReader {
   /**
-   * Returns the next entries, or an empty array if none arrive within a short wait. Calls must not overlap. Never
-   * rejects: failures are reported in `trouble`.
+   * Returns the next entries of the log, or an empty array if none arrive within a short wait. Calls must not overlap.
+   * Never rejects: failures are reported in `trouble`.
    *
-   * The reader fetches no further entries from the lanes (partitions) in `paused`. A log without the `positions`
-   * capability delivers no further entries from those lanes anyway.
+   * No further entries are fetched from the lanes (partitions) in `paused`. A log that uses acknowledgements instead of
+   * stored read positions delivers no further entries from those lanes anyway.
    */
   read(paused?: ReadonlySet<string>): Promise<LogEntry[]>
   /**
@@ -73,12 +76,12 @@ export interface LogReader {
   /** The number of messages that were waiting in the log at the last read, or null if the engine cannot determine it. */
   readonly behind: number | null
   /**
-   * The time up to which redeliveries are complete, as a value of `performance.now()`. If any reader delivered a
-   * message before this time, that message has either been redelivered already or will never be redelivered. Infinity
+   * The time up to which redeliveries are complete, as a value of `performance.now()`. A message that any consumer
+   * received from the log before this time has either been redelivered already or will never be redelivered. Infinity
    * if no message can be redelivered any more, and null while this is unknown.
    */
   readonly settledAt: number | null
-  /** Closes the reader. A pending `read` returns immediately, and acknowledgements in flight get a short time to complete. */
+  /** Stops reading from the log. A pending `read` returns immediately, and acknowledgements in flight get a short time to complete. */
   close(): Promise<void>
 }
 
@@ -86,11 +89,14 @@ export interface LogEntry {
   /** The Kafka partition or RocketMQ queue within which this entry is ordered. */
   readonly lane: string
   /**
-   * The position from which a reader resumes after this entry, in an engine-specific format. It is '' if the log lacks
-   * the `positions` capability.
+   * The position from which reading the log resumes after this log entry, in an engine-specific format. It is '' if the
+   * log lacks the `positions` capability.
    */
   readonly position: string
-  /** Null if the entry only advances the read position, for example at the start of a partition or past an aborted transaction. */
+  /**
+   * The message that was read from the log. Null if this log entry only advances the read position, for example at the
+   * start of a partition or past an aborted transaction.
+   */
   readonly message: LogMessage | null
 }
 

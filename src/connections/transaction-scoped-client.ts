@@ -54,8 +54,8 @@ export async function withScopedClient<Client extends object, T>(
 
 /**
  * Returns a proxy of `client` that calls `checkOpen` before it sends anything. `checkOpen` throws to refuse the call,
- * or returns a promise that the call must wait for. Its `target` is the client or a prepared statement. If `checkOpen`
- * throws, `refuse` produces the result of the call.
+ * or returns a promise that the call must wait for. Its `target` argument is the object that was called: the client or
+ * a prepared statement. If `checkOpen` throws, `refuse` produces the result of the call.
  */
 export function scopedClient<Client extends object>(
   client: Client,

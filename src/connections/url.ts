@@ -16,7 +16,7 @@ import { normalizeName, isTlsParameter, type Parameter, tlsNames, tlsOf } from '
 
 /** The URL rules that are specific to one kind of server. */
 export interface UrlDialect {
-  /** The parameters that the client library reads, in that library's spelling. */
+  /** The URL parameters that the client library reads, in that library's spelling. */
   readonly parameters: readonly string[]
   /** The names of the CA certificate sets that the client library ships with, for use in `ssl=NAME`. */
   readonly profiles?: readonly string[]

@@ -64,9 +64,10 @@ export interface ReturningOptions<R = Row> {
 }
 
 /**
- * The result type of a database method. For a caller of the method, it resolves to `Rows`. TypeScript checks an
- * implementation of overloads with `any` for `R`, so an implementation that returns only row counts is also a valid
- * `Database`. The arguments of such an implementation are typed only if all overloads have the same type parameters.
+ * The result type of an overloaded database method. Callers of the method see the type `Rows`. When TypeScript checks
+ * an implementation against the overloads, it uses `any` for `R`, and this type then accepts any result. So an
+ * implementation that returns only row counts is also a valid `Database`. TypeScript infers the argument types of such
+ * an implementation only if all overloads have the same type parameters.
  */
 type Returned<R, Rows> = unknown extends R ? R : Rows
 

@@ -23,8 +23,8 @@ import type { Database, DatabaseHandle, ReadDatabase } from './contract.ts'
 export const gidPattern = /^[a-z0-9_]{1,60}$/
 
 /**
- * The epoch under which a transaction writes for one partition of a deployment. A participant that has seen a higher
- * epoch for the partition refuses the write.
+ * A partition number, and the epoch under which a transaction writes for that partition. A participant refuses the
+ * write if it has seen a higher epoch for the same partition and deployment.
  */
 export interface PartitionEpoch {
   /** The deployment that the partition belongs to. Deployments that share a database have independent epochs. */
@@ -87,11 +87,11 @@ export interface Branch {
   /** False only if the branch has sent nothing but plain reads. Such a branch can be left out of the commit protocol. */
   readonly wrote: boolean
   /**
-   * Changes `lockTimeoutMs` for the following statements. Must not be called inside a savepoint.
+   * Changes `lockTimeoutMs` to `ms` for the following statements. Must not be called inside a savepoint.
    *
-   * On an engine that counts in seconds, a value below 100 ms selects the shortest possible wait. With 100 ms or more,
-   * such an engine cancels any statement that takes longer than `ms` with 'row-locked', and a rollback to a savepoint
-   * cannot recover from that error.
+   * Some database engines accept lock timeouts only in whole seconds. On those, a value below 100 ms selects the
+   * shortest possible wait. With 100 ms or more, any statement that takes longer than `ms` is cancelled with
+   * 'row-locked'. A rollback to a savepoint cannot recover from that error.
    */
   waitForRows?(ms: number): Promise<void>
   /** Sets a savepoint, so that the statements after it can be rolled back separately. Savepoints do not nest. */
@@ -276,12 +276,12 @@ export interface Participant {
  */
 export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' | 'decisions' | 'forget'> & {
   /**
-   * Implemented by a log that stores the commit decision itself, so that a commit needs no `decide` callback. Must be
-   * called before any branch is prepared.
+   * Implemented by a decision store that can write the commit decision itself, so that a commit needs no `decide`
+   * callback. Must be called before any branch is prepared.
    *
-   * Call the returned function when all branches are prepared. It resolves when the 'commit' decision is durable, and
-   * throws 'transaction-unknown' if the decision may have been stored. After any other error, the decision is not
-   * stored and never will be.
+   * Call the returned function when all branches are prepared. It resolves when the 'commit' decision is durable. It
+   * throws 'transaction-unknown' if it is unknown whether the decision was stored. After any other error, the decision
+   * is not stored and never will be.
    */
   beginDecision?(gid: string): Promise<(participants: readonly string[]) => Promise<void>>
 }

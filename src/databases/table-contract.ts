@@ -20,7 +20,10 @@ export interface ValueType {
    * equal. Returns null if only the database can compare the value.
    */
   fold(stored: NonNull): string | null
-  /** The arithmetic of the column type. Defined only for exact numbers, such as integers and decimals. */
+  /**
+   * Functions that predict the result of adding to a column of this type. Defined only for exact numbers, such as
+   * integers and decimals.
+   */
   readonly arithmetic?: {
     /** Converts an amount that is added to the column, in the same way that `store` converts a new value of the column. */
     amount(value: NonNull): NonNull | typeof unknown

@@ -30,12 +30,12 @@ export interface DataTemplate {
 }
 
 /**
- * Returns the folder that stores initialised data folders as templates for new database servers. Only Headrace's own
- * tests set this variable, so `headrace demo` leaves no templates on a user's machine.
+ * Returns the folder that stores initialised data folders as templates for new database servers. The path comes from an
+ * environment variable that only Headrace's own tests set, so `headrace demo` leaves no templates on a user's machine.
  */
 export const templatesFolder = (): string | undefined => process.env['TEST_SERVER_TEMPLATES'] || undefined
 
-/** Fills the empty folder `data` for a new server, which runs as `owner`. */
+/** Fills the empty data folder of a new database server. `owner` is the operating system user that the server runs as. */
 export async function fillDataFolder(data: string, template: DataTemplate, owner: OsUser = {}): Promise<void> {
   const path = templatePath(template)
   if (path !== null && existsSync(path)) {
@@ -43,8 +43,8 @@ export async function fillDataFolder(data: string, template: DataTemplate, owner
     if (owner.uid !== undefined) await run('chown', ['-R', `${owner.uid}:${owner.gid}`, data])
     return
   }
-  // Initialise the server's own data folder, not a folder among the reusable templates, because the user that the server runs as
-  // may have no access to the templates.
+  // Initialise the server's own data folder, and then save a copy of it as a template for later servers. The template is not
+  // initialised directly, because the server's OS user may have no access to the folder of templates.
   await template.initialise()
   // Ignore a failure to save the template, because the server works without it. Saving fails if the folder is read-only, or if
   // another process saved the same template first.

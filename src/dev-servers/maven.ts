@@ -20,8 +20,8 @@ const jarsFolder = (artifacts: readonly string[]): string =>
   join(testCacheFolder(), `jars-${createHash('sha256').update(artifacts.join()).digest('hex').slice(0, 16)}`)
 
 /**
- * Returns a description of the missing prerequisite (Java or Maven), or null if the artifacts can run on this machine.
- * Does not check whether the Maven registry has the artifacts.
+ * Returns a description of the missing prerequisite (Java or Maven), or null if the given Maven artifacts (JAR files)
+ * can run on this machine. Does not check whether the Maven registry has the artifacts.
  */
 export function javaMissing(artifacts: readonly string[]): string | null {
   const java = findProgram('java')

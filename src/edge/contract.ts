@@ -23,7 +23,10 @@ export interface ServedApp {
   release(): Promise<void>
   /** Reports the address at which the node listens. It may be called before `start`. */
   listens(...address: NodeAddress): void
-  /** Returns the last batch heartbeat of an owner that runs in a separate process, or null if there is no heartbeat. */
+  /**
+   * Returns the last heartbeat in which the owner reported its work on batches, if the owner runs in a separate
+   * process. Returns null if there is no such heartbeat.
+   */
   ownerSign?(): { readonly ageMs: number; readonly waitsForDisk: boolean } | null
   /** Registers the function that collects this process's metrics, so that they are included in the node's metrics. */
   counts(collectMetrics: () => Promise<string>): void

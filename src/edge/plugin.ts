@@ -138,8 +138,8 @@ async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: 
   const loaded = served.load()
   if (pluginTimeout === 0) return loaded
   if ((await withTimeout(loaded, pluginTimeout / 3)) !== timedOut) return
-  // Other Fastify plugins may also be slow to load, so check again when they have finished. If loading the app's file has failed
-  // by then, the server fails to start.
+  // The app's file is still loading. Other Fastify plugins may be slow too, so check the file again when they have finished. If
+  // loading it has failed by then, the server fails to start.
   fastify.addHook('onReady', async () => {
     await withTimeout(loaded, 0)
   })

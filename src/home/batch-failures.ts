@@ -109,7 +109,7 @@ export class BatchFailures {
       this.#running.delete(tracked)
       this.#completedTrips = Math.max(this.#completedTrips, trip)
     }
-    // A handler may not await its call. Handle the rejection here so that it cannot crash the process.
+    // A handler might never await its database call. Handle the call's rejection here so that it cannot crash the process.
     tracked.then(ended, ended)
     return tracked
   }

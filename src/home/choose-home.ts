@@ -2,9 +2,11 @@
  * Chooses the home database for an app that does not specify a home. An app with existing data keeps the home that
  * holds the data. Only an app without data gets the default from its definition.
  *
- * Apps may share a data directory, so a `home.sqlite` in that directory may belong to another app. The file is known to
- * belong to this app if one of the app's SQLite files has a home marker, or if the app's claim (its ownership record)
- * is stored in the file or on a server.
+ * Apps may share a data directory, so a `home.sqlite` in that directory may belong to another app. It is known to
+ * belong to this app in two cases:
+ *
+ * - One of the app's SQLite files has a row that records which home it uses.
+ * - A record that assigns this home to the app is stored in `home.sqlite` or on a database server.
  */
 import { existsSync } from 'node:fs'
 import { HeadraceError } from '../std/errors/errors.ts'

@@ -113,8 +113,8 @@ export interface ClusterState {
  * and the database server that reported it.
  *
  * The number alone is ambiguous. After a database failover, a lagging replica continues counting from its own last
- * batch, so different batches get the same numbers. The server is needed too: data that was read from it after it
- * reported the batch may come from later batches, which the replica never received.
+ * batch, so different batches get the same numbers. The server is needed too. After it reported the batch, it may have
+ * returned data from later batches, which the replica never received.
  */
 export interface ObservedBatch {
   readonly server: ClusterState['server']
@@ -128,8 +128,8 @@ export type ServerBatch = Pick<ObservedBatch, 'server' | 'batch'>
 /** The last committed batch that a node knows about. */
 export interface KnownBatch extends ServerBatch {
   /**
-   * The database server that hosted home when the owner last changed, as of the time when the node saw this batch. '-'
-   * if home did not record that server.
+   * The database server on which the latest takeover of home happened, or '-' if home did not record that server. The
+   * value dates from when the node saw this batch.
    */
   readonly takenOn: string
   /** The time when the node first learned of the batch, in milliseconds since 1970. */

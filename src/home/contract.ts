@@ -108,8 +108,8 @@ export interface RedriveResult {
    */
   readonly known: KnownId['known'] | undefined
   /**
-   * True if the dead letter's key was blocked and its commands now resume. `drop` reports the same for a dropped dead
-   * letter. If the redrive queued the command again, this is false only while another dead letter still blocks the key.
+   * True if the dead letter's key was blocked and its commands now resume. The result of `drop` has the same field. If
+   * the redrive queued the command again, the key resumes unless another dead letter still blocks it.
    */
   readonly blocked: boolean
 }
@@ -190,8 +190,8 @@ export interface BatchRecord {
    */
   readonly positions?: string | undefined
   /**
-   * The messages from the command log that are not valid commands, and that this commit moves the read positions past.
-   * They are stored as dead events.
+   * The messages from the command log that are not valid commands. This commit stores them as dead events, and advances
+   * the read positions past them.
    */
   readonly setAside?: readonly SetAsideEvent[] | undefined
 }
@@ -246,8 +246,8 @@ export interface Batch {
   rollbackToSavepoint(): Promise<void>
   releaseSavepoint(): Promise<void>
   /**
-   * Commits the batch, and resolves when home has decided it. If the promise rejects, nothing was written. The
-   * exception is 'storage-failed', after which only the next start can determine whether the batch committed.
+   * Commits the batch, and resolves when the commit in home is durable. If the promise rejects, nothing was written.
+   * The exception is 'storage-failed', after which only the next start can determine whether the batch committed.
    *
    * If an earlier database call failed and was not rolled back to a savepoint, the commit fails with that call's error.
    */

@@ -95,8 +95,8 @@ export class FingerprintIndex {
   }
 
   /**
-   * Returns the distinct numbers of the groups of ids on disk that contain an id with this fingerprint (hash). The
-   * result is nearly always empty.
+   * Command ids are stored on disk in numbered groups. Returns the numbers of the groups that contain an id with this
+   * fingerprint (hash), without duplicates. The result is nearly always empty.
    */
   find(fingerprint: number): readonly number[] {
     return this.#shards[shardOf(fingerprint)]?.find(remainderOf(fingerprint / 2 ** 32, fingerprint), this.#floor) ?? noPlaces
@@ -125,8 +125,8 @@ export class FingerprintIndex {
   }
 
   /**
-   * Frees some of the memory of expired index entries, by rebuilding shards that inserts have not rebuilt already.
-   * Returns false if nothing is left to free.
+   * Frees some memory by rebuilding shards of the command id index that still contain expired entries. A shard that was
+   * already rebuilt during an insert is skipped. Returns false if nothing is left to free.
    */
   compact(): boolean {
     for (let [visited, entries] = [0, 0]; visited < shardCount; visited++) {
@@ -184,8 +184,8 @@ export class FingerprintIndex {
    * fingerprints of ids in that group.
    */
   #rebuild(at: number, stripe = noStripe): FingerprintShard {
-    // The shards of the index fill at the same rate. Give each shard a different size threshold for its rebuild, so that they do
-    // not all need a rebuild at the same time.
+    // The shards of the command id index fill at the same rate. Give each shard a different size threshold for its rebuild, so
+    // that they do not all need a rebuild at the same time.
     const shard = this.#shards[at] ?? new FingerprintShard(1 + at / shardCount / 3)
     this.#shards[at] = shard
     const [pairs, floor] = [this.#pairsFor(shard.size + stripe.length), this.#floor]

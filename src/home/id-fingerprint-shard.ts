@@ -1,6 +1,7 @@
 /**
- * One of the 1,024 shards of the fingerprint index (fingerprint-index.ts). For each id, the shard stores 30 bits of the
- * fingerprint (the *remainder*) and the number of the *place* on disk that holds the id.
+ * One of the 1,024 shards of the in-memory index of command ids (fingerprint-index.ts). For each id, the shard stores
+ * 30 bits of the id's hash (the *remainder*) and the number of its *place*, a group of ids that are stored together on
+ * disk.
  *
  * The leading bits of a remainder select a bucket of 8 to 16 entries. An entry has 32 bits: the other bits of the
  * remainder, and the place. When the number of buckets doubles, each entry needs one bit less for the remainder and
@@ -112,8 +113,8 @@ export class FingerprintShard {
   }
 
   /**
-   * Copies each unexpired entry to `pairs` as two numbers: the stored bits of an id's fingerprint, and the number of
-   * the place on disk that holds the id. Returns the number of 32-bit words written.
+   * Copies each unexpired index entry to `pairs` as two numbers: the stored bits of a command id's hash, and the number
+   * of the on-disk group in which the id is stored. Returns the number of 32-bit words written.
    */
   copyTo(pairs: Uint32Array, floor: number): number {
     const [words, lowest, slotsAt] = [scratchWords(this.#words.length), this.#lowest, this.#slotsAt]
@@ -139,7 +140,10 @@ export class FingerprintShard {
     return next
   }
 
-  /** Replaces the shard's contents with the entries in the first `length` words of `pairs`. Uses a counting sort by bucket. */
+  /**
+   * Replaces the contents of this shard of the command id index with the entries in `pairs`. Only the first `length`
+   * array elements are used. Uses a counting sort by hash bucket.
+   */
   fill(pairs: Uint32Array, length: number): void {
     let lowest = length === 0 ? 0 : (pairs[1] as number)
     let highest = lowest

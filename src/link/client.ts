@@ -67,10 +67,12 @@ export interface LinkClientOptions {
 /** If the owner takes longer than this to reply to a ping, it may not have read the calls that were sent to it. In milliseconds. */
 const unreadMsMax = 200
 /**
- * Limits how often a query is sent to an owner that then crashes, because the owner validates a query's input itself
- * and could crash on it. `identify` needs no limit, because the owner forwards it to the authenticator. The limit must
- * be high enough for a query to survive a command that repeatedly crashes the owner, which happens five times with the
- * default `retries`.
+ * The maximum number of times that one query is sent to owners that crash before they reply. The owner validates a
+ * query's input itself, so the query could be the cause of the crashes. `identify` requests need no limit, because the
+ * owner only forwards them to the authenticator.
+ *
+ * The limit must let a query survive crashes that a command causes. With the default `retries`, one command can crash
+ * the owner five times.
  */
 const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 8 }
 

@@ -126,7 +126,7 @@ export class Connection implements ReplyChannel {
       else if (verdict === 'guilty')
         each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input."))
       else {
-        // Start this call from the edge alone, after all earlier calls. It may have crashed the previous owner. If it crashes
+        // This call may have crashed the previous owner, so start it alone, after all earlier calls from the edge. If it crashes
         // this process too, the next owner can then identify it.
         this.#startAll(together.splice(0), watch, false)
         this.#startAll([each], each.isFromCaller ? watch : undefined, verdict === 'suspect')
@@ -217,8 +217,8 @@ export class Connection implements ReplyChannel {
   }
 
   /**
-   * Stops starting the edge's new calls, and stops sending refusals to the edge. The edge later resends all unanswered
-   * calls to the next owner.
+   * From now on, the owner starts no new calls from this edge, and sends the edge no refusals. The edge later resends
+   * all unanswered calls to the next owner.
    */
   pause(): void {
     this.#paused = true

@@ -92,7 +92,8 @@ export interface Caller {
   settled(outcome: Settled): void
   /**
    * Called when the command is persisted in home and would survive a crash. Only then may the client get a 202
-   * response. This happens only after `Taken.keep` was called. To get the outcome later, look it up by id.
+   * response. This method is called only if the caller has stopped waiting for the outcome, by calling `Taken.keep`. To
+   * get the outcome later, look it up by id.
    */
   kept(): void
   /** Called if the command was refused. Nothing was stored for the command, unless the error says otherwise. */
@@ -207,16 +208,16 @@ export interface NodeStatus {
  */
 export type ListedDeadLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
   /**
-   * True if this dead letter's key is blocked by a dead letter that will also be redriven. This dead letter is then
-   * redriven regardless of the limits on waiting and parked commands.
+   * True if a dead letter that blocks this dead letter's key is also part of the redrive. In that case, the limits on
+   * waiting and parked commands do not stop this dead letter from being redriven.
    */
   readonly frees?: boolean
 }
 
 export interface RedrivePage {
   /**
-   * The result of the redrive for each of the first dead letters in the request. The remaining dead letters did not fit
-   * into this page.
+   * The result for each dead letter that this call processed, in request order. A call may process only the first of
+   * the requested dead letters.
    * - 'dropped': the letter's id has been reused, so the letter was dropped.
    * - 'gone': the letter had already been redriven or dropped.
    * - 'later': there is no capacity for the letter yet, and later letters of the same key must not be redriven before

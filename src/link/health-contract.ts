@@ -17,7 +17,7 @@ export type StorageFault = (typeof storageFaults)[number]
 export interface LimitMetrics {
   /** The name of the option that sets the limit, or 'disk' or 'memory'. */
   readonly limit: string
-  /** The fraction of the limit that is in use, from 0 to about 1. */
+  /** The fraction of a capacity limit, such as disk space or memory, that is in use. It ranges from 0 to about 1. */
   readonly share: number
   /** The time until stored outcomes will reach the limit at the recent rate, in milliseconds. Null if they will not reach it. */
   readonly reachedInMs: number | null

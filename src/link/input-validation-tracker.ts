@@ -17,8 +17,8 @@ export interface ValidationTracker {
   nextInput?(command: string | null): void
   validationEnded(): void
   /**
-   * True if the tracker can still attribute a crash to an input after the input's validation code passes an `await`.
-   * This applies only to an input that is validated alone.
+   * True if a crash can still be traced to the input that is being validated, even after the validation code has passed
+   * an `await`. This applies only to an input that is validated alone.
    */
   readonly tracksAsync?: boolean
 }

@@ -20,7 +20,7 @@ export const toOwner = {
   hello: 1,
   /** Submits a command. Fields: call number, flags, command name, id, tenant, caller, input, traceparent (empty if there is none). */
   command: 2,
-  /** Asks the owner to persist a command. Field: the command's call number. */
+  /** Asks the owner to persist a command. Field: the call number that the edge assigned when it submitted the command. */
   persist: 3,
   /** Sends a request or operation. Fields: call number, method name, arguments as JSON. */
   request: 4,

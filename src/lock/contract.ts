@@ -25,7 +25,10 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 export const readWriteLimit = 1_048_576
 /** The highest limit that a semaphore may have. */
 export const semaphoreLimitMax = 1_000_000
-/** The highest `tokenFloor` that a caller may set. 2^52 microseconds after 1970 is in the year 2112. */
+/**
+ * The highest value that a caller may set as the lower bound for fencing tokens (`tokenFloor`). Tokens are based on the
+ * microseconds since 1970, which reach 2^52 in the year 2112.
+ */
 export const tokenFloorMax = 2 ** 52
 /** The maximum length of a lock key, in UTF-8 bytes. */
 export const lockKeyBytesMax = 512
@@ -66,7 +69,7 @@ export type LockAnswer =
   | { readonly state: 'limit-differs'; readonly limit: number }
 
 export interface LockEnd {
-  /** True if the call had an effect, because the lease or the entry in the lock's queue of waiters still existed. */
+  /** True if the call had an effect, because its target still existed: either the lease, or the entry in the lock's queue of waiters. */
   readonly held: boolean
   /**
    * The lock key's last fencing token before the call. Null if the key has no waiters (only waiters need the value), or
@@ -128,7 +131,10 @@ export interface LockEngine {
    * bypasses the index.
    */
   list(max: number, scan?: boolean): Promise<LockStatus[]>
-  /** Returns the status of one key, or null if the key is free. An engine must implement this method if its `list` can miss a key. */
+  /**
+   * Returns the status of the lock on one key, or null if the lock is free. An engine must implement this method if its
+   * `list` method can miss a locked key.
+   */
   status?(key: string): Promise<LockStatus | null>
   /**
    * Revokes the lock from all holders, or only from the holder `id`. Notifies those holders, and serves the waiters.

@@ -211,7 +211,8 @@ export class HeldLock {
     this.#disarm()
     this.#owner.onLockLost(this)
     this.onLost?.(reason)
-    // Release the lock anyway. A lease that the engine still has, or has yet to grant or extend, would block other callers.
+    // Release the lock even though it counts as lost. The engine may still have the lease, or may be about to grant or extend it,
+    // and that would block other callers.
     detach(
       this.#owner.releases[this.#mayHavePendingRequest() ? 'releaseUnconfirmed' : 'release'](this.key, this.id, this.#releaseRetryUntil),
     )
@@ -251,7 +252,7 @@ export class HeldLock {
     try {
       await this.extend()
     } catch {
-      // The lease is lost, or the call to the engine failed. Retry soon, for as long as the lease is held.
+      // Extending the lease failed, because the lease is lost or the call to the engine failed. Retry soon, unless the lease is lost.
       this.#extendAt = this.#owner.clock.now() + Math.min(1_000, Math.max(10, this.#term.ms / 20))
     }
     this.#extending = false

@@ -4,9 +4,10 @@
  * The states of a waiter are: requesting → queued → (notified → confirming) → done. A waiter sends one request, is
  * queued in the engine, and is woken by a notification. It repeats the request only in these cases:
  *
- * - The blocking lease should have expired, or two thirds of the waiter's own lease would have elapsed if its
- *   notification was lost. Only this process's oldest waiter for the key sends this poll, so there is one call per key
- *   and lease. The poll also makes the engine serve the queue if the holder has died.
+ * - The blocking lease should have expired. Or the waiter may have been granted the lock without receiving the
+ *   notification, and two thirds of that lease would have elapsed by now. Only this process's oldest waiter for the key
+ *   sends this poll, so there is one call per key and lease. If the holder has died, the poll also makes the engine
+ *   pass the lock to the next waiter.
  * - Half of the waiter's wait time has elapsed. The key may have passed to a holder with a shorter lease, and that
  *   holder may have died.
  * - Notifications may have been lost (a *gap*), or the waiter's request failed with a transient error.
@@ -14,10 +15,10 @@
  * Repeating a request is harmless, because the engine identifies the waiter by its id.
  *
  * A notification does not show when its lease expires, because it is unknown how long the notification was in transit,
- * or how long this process was paused before reading it. However, tokens increase. If a response reports the key's last
- * token, any higher token was granted after that call was sent. So the lease is counted from the latest such send time,
- * on this process's monotonic clock. If that time is too long ago, the lease is extended once (*confirmed*) before it
- * is returned to the caller.
+ * or how long this process was paused before reading it. However, fencing tokens increase. If the response to a call
+ * reports the key's last token, any higher token was granted after that call was sent. So the lease is counted from the
+ * latest such send time, on this process's monotonic clock. If that time is too long ago, the lease is extended once
+ * (*confirmed*) before it is returned to the caller.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { LockAnswer, LockEngine, LockRequest } from './contract.ts'
@@ -224,7 +225,7 @@ export class Waiters {
     return waiter.settled || waiter.isRequesting ? Promise.resolve() : this.#lifetime.track(this.#sendRequest(waiter))
   }
 
-  /** Sends the waiter's request to the engine and handles the response. Never throws. */
+  /** Sends a waiting caller's request for a lock to the engine, and handles the response. Never throws. */
   async #sendRequest(waiter: Waiter): Promise<void> {
     waiter.isRequesting = true
     waiter.mustRequestAgain = false
@@ -376,7 +377,10 @@ export class Waiters {
     waiter.done.reject(reason)
   }
 
-  /** The waiters that gave up while their request was in flight. Their release is sent when that request completes. */
+  /**
+   * The waiters that gave up while their request for the lock was in flight. When such a request completes, a call to
+   * release the lock is sent to the engine.
+   */
   readonly #abandoned = new Set<Waiter>()
 
   #abandon(waiter: Waiter, reason: unknown): void {

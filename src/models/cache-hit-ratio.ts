@@ -1,15 +1,15 @@
 /**
- * A model that predicts the hit ratio of a cache and the number of database loads during a run of a few seconds, for
- * comparison with measurements.
+ * A model that predicts the hit ratio of a cache, and the number of times that values are loaded from the database,
+ * during a test of a few seconds. The predictions are for comparison with measurements.
  *
  * Consider a key with λ reads and r invalidations per second, which occur independently, and a load time of s seconds.
  * After a load, the value stays cached until it is invalidated, for 1/r seconds on average. During that time, λ/r reads
- * are hits. The next read starts a load, and the λ·s reads that arrive meanwhile share that load. So the reads after
- * the first have these shares of loads and misses:
+ * are hits. The next read starts a load, and the λ·s reads that arrive meanwhile share that load. So, apart from the
+ * key's very first read, these fractions of the reads start a load or are misses:
  *
  *   loads  1 / (1 + λ·s + λ/r)      misses  (1 + λ·s) / (1 + λ·s + λ/r)
  *
- * Each time to live that expires during the run adds one more load.
+ * Each time to live that expires during the test adds one more load.
  *
  * If the cache cannot hold all keys, a key that receives the share p of all reads is cached for the share 1 - e^(-pT)
  * of the time. T is chosen so that these time shares add up to the capacity (Che, Tung and Wang, 2002). This formula
@@ -88,8 +88,9 @@ function residencyByReads(keys: readonly DrawnKey[], capacity: number): (reads: 
     for (const [reads, count] of keysOf) sum -= count * Math.expm1(-reads * time)
     return sum
   }
-  // Use bisection to find T, the time that a key stays cached after its last read (Che's approximation). T is measured in
-  // multiples of the total read count, so at the upper bound of 64 even a key with a single read is almost always cached.
+  // Use bisection to find T, the time that a key stays cached after its last read (Che's approximation). T = 1 is the time that
+  // all of the modelled reads take together. So at the upper bound, T = 64, even a key that is read only once is almost always
+  // cached.
   let [low, high] = [0, 64]
   for (let step = 0; step < 60; step++) {
     const middle = (low + high) / 2

@@ -81,8 +81,8 @@ export interface Capacity {
 }
 
 /**
- * Returns the maximum number of outcomes in the newest segment of the outcome index in PostgreSQL (see
- * `home/postgres/table-rotation.ts`).
+ * In PostgreSQL, outcomes are indexed in groups of consecutive outcomes, called segments. Returns the maximum number of
+ * outcomes in the newest segment (see `home/postgres/table-rotation.ts`).
  */
 const segmentOutcomesOf = (outcomes: number): number => Math.min(outcomes, Math.max(2 ** 20, Math.ceil(outcomes / 32)))
 

@@ -125,7 +125,7 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
 /** Registers the gauges for queue depths. A single poll provides the values of all of these gauges. */
 function addDepthGauges(registry: Registry, poll: () => Promise<DepthSnapshot>): QueueMetrics['withDepths'] {
   let polling: Promise<DepthSnapshot> | null = null
-  /** The poll of the queue depths that was started for the newest metrics scrape that is still in progress. */
+  /** Each metrics scrape polls the queue depths in advance. This is the poll of the newest scrape, while that scrape is in progress. */
   let prefetched: Promise<DepthSnapshot> | null = null
   const pollOnce = (): Promise<DepthSnapshot> => {
     polling ??= poll().finally(() => {

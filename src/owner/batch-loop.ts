@@ -100,8 +100,8 @@ export class Loop {
   }
 
   /**
-   * Stops the loop after it has finished the commands that exist only in this process. Waits at most `withinMs`
-   * milliseconds. Commands that are stored in home stay there.
+   * Stops the owner's batch loop after it has finished the commands that exist only in this process's memory. Waits at
+   * most `withinMs` milliseconds. Commands that are stored in home stay there.
    */
   stop(withinMs: number): Promise<void> {
     return this.#lifetime.close(() => {
@@ -228,10 +228,11 @@ export class Loop {
   }
 
   /**
-   * Records in home what the next owner needs to know if these parked commands crash the process. Home does not record
-   * which parked commands were in the last batch. So after a crash, the previous owner may have run any parked command
-   * that it left behind. These commands are stored as suspects before their batch begins. Unlike other suspects, they
-   * still run together, and the commit of the batch clears their suspect status.
+   * Records in home what the next owner needs to know if these parked commands crash the process.
+   *
+   * Home does not record which parked commands were in the last batch. So if the previous owner crashed, any parked
+   * command that it left behind may have been running. Such commands are stored as suspects before their batch begins.
+   * Unlike other suspects, they still run together, and the commit of the batch clears their suspect status.
    */
   async #recordAttempt(commands: readonly Command[]): Promise<BatchOrigin> {
     const { home } = this.#dependencies
@@ -269,8 +270,8 @@ export class Loop {
   }
 
   /**
-   * Runs an operation that the loop cannot continue without. Retries the operation for as long as home's database
-   * server is unavailable.
+   * Runs an operation that the owner's batch loop needs in order to continue. Retries the operation for as long as
+   * home's database server is unavailable.
    */
   #retryDuringOutage<T>(operation: () => Promise<T>): Promise<T> {
     const { retryBaseMs, retryMaxMs } = this.#dependencies.definition.options

@@ -61,7 +61,8 @@ function resultText({ command }: Entry, result: unknown): string {
 }
 
 function checkSize({ command }: Entry, text: string, bytesMax: number): void {
-  // A UTF-16 code unit takes at most three bytes in UTF-8, so most strings need no byte count.
+  // A UTF-16 code unit takes at most three bytes in UTF-8. So for most strings, the length alone proves that they are within the
+  // size limit.
   if (text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax) return
   throw new HeadraceError(
     'result-invalid',

@@ -382,8 +382,8 @@ export class Owner implements Link {
     const closing = this.#home
       .close(successor)
       .catch((error: unknown) => this.#warn(`Home did not close cleanly; the next start recovers: ${errorMessage(error)}`))
-    // Wait for a file-based home without a timeout, because the next start needs the file lock. On a database server, the next
-    // owner fences off this owner anyway.
+    // If home is a file, wait without a timeout until it has closed, because the next start needs the file lock. On a database
+    // server, the next owner fences off this owner anyway.
     const leftMs = Math.max(closeMsMin, startedAt + stopTimeoutMs - performance.now())
     if ((await (this.#home.shared ? withTimeout(closing, leftMs) : closing)) === timedOut)
       this.#warn('Home did not respond within stopTimeoutMs; the next start recovers.')

@@ -64,8 +64,8 @@ export function runAsChild<Config extends { readonly paths: NodePaths }>(
         rmSync(message.config.paths.folder, { recursive: true, force: true })
         process.exit(1)
       })
-      // Start the guard thread before any app code runs. Pass it the parent's pid, because the parent may already have exited
-      // when the thread starts.
+      // Before any app code runs, start the thread that kills this process when its parent has exited. Pass it the parent's pid,
+      // because the parent may already have exited when the thread starts.
       new Worker(orphanGuard(ppid), { eval: true }).unref()
       started = start(message.config, parent)
       started.then(({ url, operationsUrl }) => sendToParent({ kind: 'ready', listening: { url, operationsUrl } }), reportFailure)

@@ -85,13 +85,13 @@ export type ToChild<StartConfig> =
   | { readonly kind: 'stop'; readonly failing?: boolean }
 
 export interface ChildOptions<Config> {
-  /** The name of the child in log messages. */
+  /** The name of the child process in log messages. */
   readonly name: string
   /** Starts the child process, which must call `runAsChild`. */
   readonly fork: () => ChildProcess
   /**
-   * The paths of the child's heartbeat files, each of which tracks one kind of work. Work in a file later in this list
-   * interrupts the work in earlier files, so the timeouts of the earlier files are suspended while it runs.
+   * The paths of the child process's heartbeat files. Each file tracks one kind of work, and later kinds in this list
+   * can interrupt earlier kinds. So while a later kind of work runs, the timeouts of the earlier files are suspended.
    */
   readonly heartbeatFiles: readonly string[]
   /**
@@ -250,8 +250,8 @@ export class ChildSupervisor<ChildConfig> {
       heartbeats: this.#heartbeatReaders.map((reader) => reader.read()),
     }
     const exitText = this.#killedByUs ? 'hung and was killed' : signal === null ? `exited with code ${code}` : `was terminated by ${signal}`
-    // A child that wrote a heartbeat counts as started. It may have crashed on a command that was waiting in home, which is no
-    // reason to stop restarting it.
+    // A child process that wrote a heartbeat counts as having started successfully. It may have crashed on a command that was
+    // waiting in home, which is no reason to stop restarting the process.
     if (error === null && exit.heartbeats.some(({ sequence }) => sequence > 0)) ran = true
     if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${exitText} before it was ready.`)
     if (error === null && !this.#lifetime.isClosed) log.error({ pid: child.pid }, `The ${name} ${exitText}. It is being restarted.`)
@@ -262,8 +262,8 @@ export class ChildSupervisor<ChildConfig> {
     const watching = new Lifetime()
     watching.every(pollMs, 'busy', () => {
       const now = performance.now()
-      // Count only a limited time between two polls. If this process was not scheduled for a while, the child may not have been
-      // scheduled either.
+      // Limit how much of the time between two polls counts towards the child process's heartbeat timeout. If this process was
+      // not scheduled for a while, the child may not have been scheduled either.
       let gapMsMax = 2 * pollMs
       for (const reader of this.#heartbeatReaders.toReversed()) {
         if (reader.isLate(now, lateMsMax, gapMsMax)) this.#kill()

@@ -97,8 +97,8 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
   }
 
   #startAsyncTracking(stepMs: number): void {
-    // A validation can loop on `await` forever and starve the event loop. Stop the heartbeats in that case, so that the last
-    // heartbeat identifies the responsible message.
+    // The validation of a command can loop on `await` forever and starve the event loop. Stop the heartbeats in that case. Each
+    // heartbeat names the command being validated, so the last one then identifies the culprit.
     let isBlocked = false
     const shouldSendHeartbeat = (): boolean => !isBlocked || performance.now() - this.#lastTickAt <= stepMs
     this.#asyncTracker = new AsyncTracker({

@@ -86,8 +86,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     owner.flush?.()
   })
   const exitIfFailed = async (code: unknown, message?: string): Promise<void> => {
-    // An error from the status request can be ignored, because a failed owner always returns its status. An owner in any other
-    // state may query home, which may be unavailable.
+    // If the status request throws, the owner has not failed, so ignore the error. A failed owner always returns its status. Only
+    // in other states may the owner query home for the status, and home may be unavailable.
     const status = await owner.status().catch(() => null)
     if (status?.state !== 'failed') return
     server.flush()
@@ -96,8 +96,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   listen('headrace:notice', ({ level, message, details }) => {
     if (level === 'error') detach(exitIfFailed(details?.['code'], message))
   })
-  // Check once now. The owner may have failed while applying the commands that were waiting in home, before the listener above
-  // was registered.
+  // Check once now whether the owner has failed. It may have failed before the listener above was registered, while it applied
+  // the commands that were waiting in home.
   detach(exitIfFailed(undefined))
   const ticker = new Lifetime()
   ticker.every(tickEveryMs, 'idle', () => watch.tick())

@@ -18,7 +18,10 @@ export interface NodePaths {
   readonly folder: string
   /** The socket (a named pipe on Windows) on which edges connect to the owner. */
   readonly owner: string
-  /** For each role, the socket on which the owner connects to the process, and the heartbeat file of the process. */
+  /**
+   * For the reader and for the authenticator: the socket on which the owner connects to that process, and the heartbeat
+   * file of that process.
+   */
   readonly readers: Readonly<Record<ReaderRole, { readonly socket: string; readonly heartbeatFile: string }>>
   /** The owner's two heartbeat files, for batches and for input validation (see `heartbeat-file.ts`). */
   readonly batchHeartbeatFile: string

@@ -33,7 +33,7 @@ const identifyErrorCodes: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'c
 
 export class ReaderLink implements QueryLoader {
   readonly #path: string
-  /** Created on the first request, because the reader or authenticator process exists only if the app needs it. */
+  /** The link client is created on the first request, because the reader or authenticator process exists only if the app needs it. */
   #client: LinkClient | null = null
   #lastMetrics = '[]'
   #pendingMetrics: Promise<string> | null = null

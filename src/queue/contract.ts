@@ -163,7 +163,10 @@ export type MessagePosition = Pick<QueueMessage, 'partition' | 'position'>
 export interface TakeOptions {
   /** The maximum number of messages in the returned batch. */
   readonly messagesMax: number
-  /** The maximum total size of the message bodies in the batch, in bytes. The first message is always returned, even if it is larger. */
+  /**
+   * The maximum total size of the message bodies that one fetch returns, in bytes. The first message is always
+   * returned, even if it is larger.
+   */
   readonly bytesMax: number
   /** How long to wait for the first message before returning an empty batch. With 0, the call does not wait. */
   readonly waitMs: number
@@ -181,8 +184,8 @@ export interface DeathReason {
 }
 
 /**
- * The right to consume one partition for one group. A lease on the shared partition is not exclusive, and receives only
- * some of the messages.
+ * The right to consume one partition for one group. The shared partition holds the messages without a key. A lease on
+ * that partition is not exclusive, and receives only some of its messages.
  */
 export interface QueueLease {
   readonly group: string
@@ -212,7 +215,8 @@ export interface QueueLease {
   acknowledge(done: readonly MessagePosition[] | number): Promise<void>
   /**
    * Persists the attempt counts of messages, which is required before their next attempt may begin. Returns false if
-   * the engine could only do so by requeueing the messages. They are then redelivered to any free consumer.
+   * the engine had to requeue the messages in order to persist the counts. The messages are then redelivered to any
+   * free consumer.
    */
   record(tried: readonly Tried[]): Promise<boolean>
   /**
@@ -316,7 +320,7 @@ export interface QueueTopic {
    * to assign keys to partitions (`partition.ts`).
    */
   readonly isFirstFormat?: boolean
-  /** The topic's stored `reusesIds` setting at the time when the topic was opened. */
+  /** True if the topic allows message ids to be reused. This is the setting that was stored when the topic was opened. */
   readonly reusesIds?: boolean
   /**
    * Stores messages durably in the given order, and returns one result per message in the same order. If the engine
@@ -345,8 +349,8 @@ export interface QueueTopic {
    */
   consumers(group: string): Promise<number>
   /**
-   * Returns the number of consumers in the group, and the partitions that no consumer has leased. An engine has this
-   * method only if it can serve simultaneous calls with a single query.
+   * Returns the number of consumers in the group, and the partitions that no consumer has leased. An engine implements
+   * this optional method only if it can combine concurrent calls of the method into a single database query.
    */
   sharing?(group: string): Promise<Sharing>
   /** Returns the queue depth and message age of every partition for the group, in the order of `allPartitions`. */
@@ -385,8 +389,9 @@ export interface QueueTopic {
    * engine without time-based retention (RabbitMQ) retains the newest statuses of each topic instead. The status
    * becomes durable before any later acknowledgement does.
    *
-   * `job` identifies one publication of a reused message id. If it is given, a handler that is still running after its
-   * message has left the queue cannot overwrite a newer status. Pass '' for a message that is not a job.
+   * On a topic that allows message ids to be reused, each published message is called a job, and `job` identifies it.
+   * If `job` is given, a handler that is still running after its message has left the queue cannot overwrite a newer
+   * status. Pass '' for a message that is not a job.
    */
   keepStatus(group: string, id: string, status: string, retentionMs: number, job?: string): Promise<void>
   /**
@@ -397,9 +402,10 @@ export interface QueueTopic {
   /** Returns the stored status of a message, or null if no status is stored. */
   status(group: string, id: string, job?: string): Promise<string | null>
   /**
-   * Returns the stored status of a message, and whether the message is still queued. The result describes the given job
-   * if the engine distinguishes jobs, and otherwise the newest job with this id. If an engine lacks this method, a
-   * message is assumed to be queued until it has a final status.
+   * Returns the stored status of a message, and whether the message is still queued. If a topic reuses ids, each
+   * publication of an id is a separate *job*. The result describes the given job if the engine distinguishes jobs, and
+   * otherwise the newest job with this id. If an engine lacks this method, a message is assumed to be queued until it
+   * has a final status.
    */
   standing?(group: string, id: string, job?: string): Promise<Standing>
   /**
@@ -450,9 +456,9 @@ export interface QueueEngine {
    */
   upgrade?(name: string, groups: readonly string[]): Promise<Upgraded>
   /**
-   * Gives a running upgrade of the stored data the timeout of one call to finish, and then aborts it. Calls that are
-   * waiting for the upgrade fail with 'queue-closed'. Call this before `close`. An engine has this method only if its
-   * calls can wait for an upgrade.
+   * Aborts a running upgrade of the stored data, unless it finishes within the timeout for one engine call. Calls that
+   * are waiting for the upgrade fail with 'queue-closed'. Call this before `close`. An engine has this method only if
+   * its calls can wait for an upgrade.
    */
   endUpgrade?(): void
   /** Closes the client. Calls that are in flight may fail. Leases are left to expire. */

@@ -11,9 +11,11 @@ const code = 'id-repeated'
 export const repeatedIdReasonSql = `'${code}', 'An earlier message with the same id was waiting when the queue was upgraded. This one was not delivered: redrive it when that one is done.', 0`
 
 /**
- * Returns a SQL condition that is true if the dead letter `d` may be redriven now. A redrive merges messages with the
- * same id. So a dead letter that may share its id with a different message (it has the code 'id-repeated' or a job
- * header) must wait until no message with its id is queued and it is the first dead letter of that id.
+ * Returns a SQL condition that is true if the dead letter with the alias `d` may be redriven now.
+ *
+ * A redrive merges messages with the same id. But a dead letter with the code 'id-repeated' or with a job header may
+ * share its id with a different message. Such a dead letter is redriven only if no message with its id is queued, and
+ * if it is the first of the dead letters with that id.
  *
  * `sameId` returns SQL for the given table with the alias `o`, including the condition that selects the rows with the
  * id, partition and group of `d`.

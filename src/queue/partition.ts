@@ -58,9 +58,9 @@ export const allPartitions = (partitions: number): number[] => [
 const { high, normal, low } = sharedPartitions
 
 /**
- * Messages without a key (the shared partition) are stored in three partitions, one per priority. Returns the order in
- * which a lease checks these partitions on its nth fetch. A fetch returns messages from the first partition that is not
- * empty.
+ * Messages without a key are stored in three partitions, one per priority, which together are called the shared
+ * partition. Returns the order in which a consumer checks the three partitions on the nth fetch of its lease. A fetch
+ * returns messages from the first partition that is not empty.
  *
  * High priority usually comes first. But of every 16 fetches, three start with normal priority and one with low
  * priority, so that a flood of urgent messages cannot starve the other messages.

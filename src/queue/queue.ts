@@ -214,8 +214,8 @@ class MessageQueue implements Queue {
     const topic = await this.engine.declare({ name, partitions, groups, messagesMax, reusesIds })
     if (reusesIds === true && topic.reusesIds === undefined)
       throw new HeadraceError('queue-unsupported', `The engine '${this.engine.engine}' cannot reuse ids.`)
-    // Let the publishers that are waiting for the topic to open continue first. Loop, because a second attempt to open the topic
-    // may start in the meantime.
+    // If publishers are waiting for this topic to open, let them continue before the newly declared topic is registered. Wait in
+    // a loop, because a second attempt to open the topic may start in the meantime.
     let opening: Promise<OpenedTopic> | undefined
     while (opening !== this.#topics.get(name)) {
       opening = this.#topics.get(name)
@@ -331,7 +331,7 @@ class MessageQueue implements Queue {
     const { topic } = await this.#getOrOpen(name)
     // Report an unknown group immediately. Otherwise, only the consumer's background loops would detect it later.
     if (!(await topic.groups()).includes(group)) throw groupUnknown(name, group)
-    // Check again, because a `close()` that was called during the awaits above would not close this consumer.
+    // Check again that the queue is open, because a `close()` that was called during the awaits above would not close this consumer.
     this.#lifetime.throwIfClosed()
     const { random = Math.random, onError } = this.#options
     const consumption = new Consumption({

@@ -153,8 +153,8 @@ export interface DiagnosticEvents {
     readonly ms: number
   }
   /**
-   * The number of running and parked runs in an orchestrator's log, for each definition. The counts include the runs
-   * that other processes work on.
+   * The number of running and parked runs in the saga log, for each saga, TCC or three-phase commit definition. The
+   * counts include the runs that other processes work on.
    */
   'headrace:saga-census': {
     readonly deployment: string
@@ -251,7 +251,7 @@ function channelOf(name: DiagnosticName): Channel {
   return known
 }
 
-/** Publishes an event. `build` is called only if the channel has subscribers. */
+/** Publishes an event on a diagnostics channel. `build` creates the event, and is called only if the channel has subscribers. */
 export function publish<Name extends DiagnosticName>(name: Name, build: () => DiagnosticEvents[Name]): void {
   const target = channelOf(name)
   if (target.hasSubscribers) target.publish(build())

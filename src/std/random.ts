@@ -1,5 +1,5 @@
 /**
- * A seeded random number generator. The same seed produces the same numbers on every machine, so that a run can be
+ * A seeded random number generator. The same seed produces the same numbers on every machine, so that results can be
  * reproduced. Do not use it for secrets.
  *
  * The algorithm is xoshiro128** (Blackman and Vigna, 2018), seeded by splitmix32.

@@ -106,8 +106,8 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       await createInbox({ engine, transact: theirs }).once(add('2'))(delivery({ topic, id: '2', epoch: 11 }))
       await assert.rejects(old.once(add('3'))(delivery({ topic, id: '3', epoch: 10 })), isFenced)
       assert.equal(await count(theirs, `${topic}:3`), 0)
-      // A consumer with an old epoch is refused even if it starts late, so that its inbox (the object that deduplicates its
-      // messages) is new and has not yet handled a message of the partition.
+      // A consumer with an old epoch must be refused even if it has only just started. Its inbox (the object that deduplicates
+      // its messages) is then new, and has not yet handled any message of the partition.
       await assert.rejects(createInbox({ engine, transact: mine }).once(add('4'))(delivery({ topic, id: '4', epoch: 9 })), isFenced)
       assert.equal(await count(theirs, `${topic}:4`), 0)
     })
@@ -178,7 +178,8 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         const consumers = [harness.transact(), harness.transact()].map((transact) =>
           createInbox({
             engine,
-            // Delay the inserts, so that both consumers have checked the inbox for the message before either consumer records it.
+            // Delay the inserts, so that both of the test's consumers check the inbox (the table of processed message ids) before
+            // either of them records the message there.
             transact: (run) =>
               transact(async (database) => {
                 const insertMany: typeof database.insertMany = async (...args) => {

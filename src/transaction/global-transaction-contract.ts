@@ -16,15 +16,15 @@ export interface PreparedTransaction {
 
 export interface CommitOptions<T> {
   /**
-   * Stores the commit decision in a log outside the databases, by committing a row with the gid. It is called once,
-   * when all branches are prepared.
+   * Stores the commit decision in a decision log outside the databases, by committing a row with the global transaction
+   * id (gid). It is called once, when all branches are prepared.
    *
    * If `decide` throws, everything is rolled back. The exception is 'transaction-unknown', after which the coordinator
-   * first queries the log for the decision. It also queries the log if `decide` is still running `settleWaitMs` after
+   * first queries that log for the decision. It also queries the log if `decide` is still running `settleWaitMs` after
    * the transaction's timeout.
    *
-   * This option is required if home is a log outside the databases, and is rejected otherwise. It is also rejected if
-   * the log stores decisions itself, as `etcdDecisions` does.
+   * This option is required if the transaction's `home` names such a log, and is rejected otherwise. It is also
+   * rejected if the log stores decisions itself, as `etcdDecisions` does.
    */
   readonly decide?: ((prepared: PreparedTransaction) => Promise<T>) | undefined
 }

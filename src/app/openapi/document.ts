@@ -76,8 +76,8 @@ function problemResponses(...codes: readonly ErrorCode[]): Record<string, JsonSc
 /** The security requirements and error codes that all authenticated routes share. */
 interface RouteSecurity {
   /**
-   * Lists each header that identifies the caller as a separate alternative, because only the app knows which
-   * combination of headers it requires.
+   * The OpenAPI security requirements. Each header that identifies the caller is listed as a separate alternative,
+   * because only the app knows which combination of headers it requires.
    */
   readonly security: { readonly security?: readonly JsonSchema[] }
   readonly codes: readonly ErrorCode[]

@@ -14,7 +14,7 @@ const slotsMax = 64
  */
 export const backupPrefix = 'last'
 
-/** The placeholder address of server slots that have no node. Nothing listens on this address. */
+/** The placeholder address of the HAProxy server entries to which no node is assigned. Nothing listens on this address. */
 const unusedAddress = '127.0.0.1:1'
 
 /**

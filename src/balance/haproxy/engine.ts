@@ -61,8 +61,8 @@ export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoin
 }
 
 /**
- * The original health check address of each server slot, by slot name. An entry is saved when the slot is first
- * assigned to a node that has a separate operator port.
+ * The original health check address of each server entry (slot) in HAProxy, by slot name. The address is saved when the
+ * slot is first assigned to a node that has a separate operator port.
  */
 type PreviousChecks = Map<string, Slot['check']>
 
@@ -131,8 +131,9 @@ function resolveCheckEndpoint({ name, check }: Slot, target: Target, previousChe
     const { host, port } = previousChecks.get(name) ?? check
     return { host: host ?? target.host, port: port ?? target.port }
   }
-  // If the health check port of this HAProxy server entry already matches this node, it is not the entry's original setting. It
-  // was set for this node, by a configuration that `--print` generated or by an earlier process.
+  // Remember the original health check address of this HAProxy server entry, so that it can be restored. If its port already
+  // equals the node's health check port, the address is not the original one. It was set for this node by an earlier process, or
+  // by a configuration that `--print` generated.
   if (!previousChecks.has(name)) previousChecks.set(name, check.port === target.check.port ? { host: null, port: null } : check)
   return target.check
 }

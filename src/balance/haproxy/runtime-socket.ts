@@ -74,8 +74,8 @@ export class RuntimeSocket {
   }
 
   /**
-   * Applies changes such as `n3 state drain` to the servers and to their backup servers. Throws 'balancer-refused' if
-   * the socket lacks the permission to change servers.
+   * Applies changes such as `n3 state drain` to HAProxy's server entries and to their backup entries. Throws
+   * 'balancer-refused' if HAProxy's runtime socket lacks the permission to change servers.
    */
   async setServers(changes: readonly string[]): Promise<void> {
     const withBackups = changes.flatMap((change) => (/^n\d+ (?!check-)/.test(change) ? [change, backupPrefix + change.slice(1)] : [change]))

@@ -153,7 +153,8 @@ class UpstreamFile {
       if (!fullConfig.includes(text)) {
         throw new HeadraceError('balancer-refused', `nginx does not read ${this.#file}. Add to http { … }:  include ${this.#file};`)
       }
-      // A reload that reports an error may still have taken effect, so mark the loaded contents as unknown.
+      // A reload of nginx that reports an error may still have taken effect, so record that it is unknown which configuration
+      // nginx has loaded.
       this.#loaded = null
       await this.#reload()
       this.#loaded = text

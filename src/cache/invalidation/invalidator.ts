@@ -46,7 +46,10 @@ const callChangesMax = 1_000
 
 const clearAllChange: Change = { kind: 'tag', name: allKeysTag, version: null }
 
-/** The extra time that a publish on the bus may take, in addition to the time that it waits for other nodes (`trustMs`). */
+/**
+ * The extra time that publishing a cache invalidation to the other nodes may take, in addition to the time that it
+ * waits for those nodes (`trustMs`).
+ */
 const busSlackMs = 1_000
 
 export class Invalidator {

@@ -81,8 +81,8 @@ export class Tags {
   }
 
   /**
-   * Returns a number that changes whenever one of these tags is invalidated, locally or through the bus. In rare cases,
-   * invalidating another tag also changes the number.
+   * Returns a number that changes whenever one of these cache tags is invalidated, by this process or by another node.
+   * In rare cases, invalidating another tag also changes the number.
    */
   changesOf(tags: readonly string[]): number {
     let changes = this.#clearCount
@@ -106,8 +106,8 @@ export class Tags {
   }
 
   /**
-   * Returns snapshots of the invalidation state of these cache tags, and creates that state locally for each unknown
-   * tag. This is correct when the cache has no shared store.
+   * Returns snapshots of the invalidation state of these cache tags. For an unknown tag, creates the state in this
+   * process. Creating it locally is correct if the cache has no store that it shares with other processes.
    */
   sealed(tags: readonly string[]): TagSnapshot[] {
     return tags.map((tag) => {
@@ -221,8 +221,9 @@ export function areTagsUnchanged(snapshots: readonly TagSnapshot[]): boolean {
 }
 
 /**
- * Returns true if no tag has been invalidated without a version since the value was loaded (which changes the tag's
- * stamp), and no tag has a version floor above `version`.
+ * Returns true if all tags of a cached value are still valid. A tag is invalid if its version floor is above `version`.
+ * It is also invalid if its stamp has changed since the value was loaded. The stamp is a string that changes with every
+ * invalidation that has no version.
  */
 export function areTagsValid(snapshots: readonly TagSnapshot[], version: number): boolean {
   for (const { mark, stamp } of snapshots) {

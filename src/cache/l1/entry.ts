@@ -77,7 +77,10 @@ export function toIntegerMs(ms: number): number {
   return ms > -(2 ** 31) && ms < 2 ** 31 ? ms | 0 : Math.floor(ms)
 }
 
-/** A practical upper bound for the random factor -ln(x) of an early refresh. Only one random x in nine million exceeds it. */
+/**
+ * A cached value may be refreshed before it expires. How early depends on the factor -ln(x), for a random x between 0
+ * and 1. This is a practical upper bound for that factor: only one x in nine million gives a larger factor.
+ */
 const randomFactorMax = 16
 
 /**

@@ -125,8 +125,8 @@ export class S3Fifo<Node extends QueueNode> {
   }
 
   /**
-   * Replaces `old` with `node`, so that a reloaded value keeps its queue position and access count. If the new node is
-   * too large, returns false, and neither node remains in a queue.
+   * Replaces the cache entry `old` with the entry `node`, so that a reloaded value keeps its access count and its
+   * position in the eviction queue. If the new entry is too large, returns false, and neither entry remains in a queue.
    */
   replace(old: Node, node: Node): boolean {
     const queue = old.queue

@@ -9,7 +9,10 @@ import { types } from 'node:util'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isBytes, isPlain, itemsOf } from '../defensive-copies.ts'
 
-/** The memory that an entry needs in addition to its key and value: the queue node, its slot in the map, and the unused space of both. */
+/**
+ * The memory that a cache entry needs in addition to its key and value: its node in the eviction queue, its slot in the
+ * map, and the unused space of both.
+ */
 export const entryOverheadBytes = 240
 
 /** A value that contains more objects than this cannot be cached. */

@@ -20,8 +20,8 @@ export class GuardedStore {
   /** The error of the last call, or null if the last call succeeded. */
   lastError: unknown = null
   /**
-   * This flag is set only after the cache has marked itself as closed, because a closing cache still calls the shared
-   * store to release its leases.
+   * True once calls to the shared store are no longer allowed. This happens later than the start of the cache's
+   * shutdown, because a closing cache still calls the store to release its leases.
    */
   #isClosed = false
 

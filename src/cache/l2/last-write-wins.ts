@@ -33,11 +33,11 @@ export class LastWriteWins<Stored, End> {
   readonly #byKey = new Map<string, KeyWrites<Stored, End>>()
 
   /**
-   * Returns a promise that resolves when the key's write in progress can no longer reach the store. An invalidation
-   * waits for this promise, so that the write cannot undo the invalidation.
+   * Returns a promise that resolves when the cache write in progress for this key has ended, so that it can no longer
+   * change the shared store. An invalidation waits for this promise, so that the write cannot undo the invalidation.
    *
-   * Returns null if there is no need to wait. Two operations that both raise the version floor (`raisesFloor`) may
-   * reach the store in any order.
+   * Returns null if there is no need to wait. For example, if the write and the invalidation both raise the version
+   * floor (`raisesFloor`), they may reach the store in any order.
    */
   whenStored(key: string, raisesFloor: boolean): Promise<void> | null {
     const writes = this.#byKey.get(key)

@@ -29,8 +29,8 @@ export interface SharedValue {
 }
 
 /**
- * The right to load a cache key. `format` names the serializer and the generation of the namespace, and must be written
- * with the loaded value.
+ * The right to load a cache key. `format` names the serializer and the namespace's generation (a token that `clear()`
+ * changes). It must be written with the loaded value.
  */
 export interface LoadLease {
   readonly state: 'leased'
@@ -112,7 +112,7 @@ export class SharedNamespace {
     return result.state === 'leased' ? { ...result, format, read } : { ...result, read }
   }
 
-  /** Extends a lease periodically while its load runs. Returns a function that stops the extensions. */
+  /** Periodically extends the lease on a cache key while the key's value is being loaded. Returns a function that stops the extensions. */
   extendWhileLoading(key: string, token: string): () => void {
     const name = this.#storeKey(key)
     const { leaseMs } = this.#core.limits
@@ -283,8 +283,8 @@ export class SharedNamespace {
   }
 
   /**
-   * Limits how long a value stays in L1 if there is no bus, because this process is then not notified when other
-   * processes invalidate the value.
+   * Limits how long a value stays in the in-process cache (L1) if the cache has no invalidation bus. Without a bus,
+   * this process is not notified when other processes invalidate the value.
    */
   limitL1Ttl(content: EntryContent): EntryContent {
     const { bus, l1, limits, now } = this.#core

@@ -59,8 +59,8 @@ class DeadlineQueue {
 }
 
 /**
- * Waits with the same timeout duration share one timer. This is the maximum number of durations that get such a timer.
- * A wait with any further duration gets its own timer.
+ * All timeouts of the same duration share one timer. This is the maximum number of shared timers. Once it is reached, a
+ * timeout with a new duration gets a timer of its own.
  */
 const queuesMax = 32
 

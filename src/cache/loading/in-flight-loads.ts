@@ -42,8 +42,9 @@ export class InFlightLoads {
   }
 
   /**
-   * Starts the load and returns true, or queues it and returns false if the key already has two running loads. Call
-   * this only if the key has no queued load, that is, after `joinable` returned null or `underWay` returned false.
+   * Starts loading a cache key's value, and returns true. If the key already has two running loads, queues the load
+   * instead and returns false. Call this only if the key has no queued load, that is, after `joinable` returned null or
+   * `underWay` returned false.
    */
   start(flight: Flight, start: () => void): boolean {
     let flights = this.#keys.get(flight.key)
@@ -97,8 +98,9 @@ export class InFlightLoads {
   raise(key: string, version: number): void {
     const flights = this.#keys.get(key)
     if (flights === undefined) return
-    // The key's queued load may have a stale value that its callers can use instead of waiting. Discard that value if it is below
-    // the new version floor. Otherwise, callers that join the load later would treat the value as not below the floor.
+    // A queued load of this cache key may hold a stale value, which its callers can use instead of waiting. Discard that value if
+    // it is below the new version floor. The value is still marked as meeting the floor, so it would mislead callers that join
+    // the load later.
     const next = flights.waiting?.flight
     if (next?.stale?.belowSince === 0 && next.stale.version < version) next.stale = null
     for (const flight of flights.loading) {
@@ -129,7 +131,7 @@ export class InFlightLoads {
     for (const key of this.#keys.keys()) this.cut(key)
   }
 
-  /** Rejects all waiting callers, and aborts the signals of all loads. */
+  /** Rejects all callers that wait for a cache value, and aborts the signals of all cache loads. */
   close(error: unknown): void {
     for (const { loading, waiting } of this.#keys.values()) {
       for (const flight of waiting === null ? loading : [...loading, waiting.flight]) {

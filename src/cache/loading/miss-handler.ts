@@ -45,8 +45,8 @@ export class Filler {
   readonly #local: LocalState
   readonly #shared: SharedNamespace | null
   /**
-   * True if the cache has neither a bus nor L1. This process is then not notified of invalidations by other processes,
-   * but every get must still reflect them.
+   * True if the cache has neither an invalidation bus nor an in-process tier (L1). This process is then not notified of
+   * invalidations by other processes, but every get must still reflect those invalidations.
    */
   readonly #missesInvalidations: boolean
   /** True if the cache has L1 and a shared store, but no bus. Only the store then knows whether a value in L1 has been invalidated. */
@@ -272,9 +272,9 @@ export class Filler {
       const replaces = lease.read.content === null || snapshots === null
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
       if (this.#core.isBusConnected()) {
-        // There is no need to wait until the shared store confirms the write of the loaded value. The store may know of an
-        // invalidation that has not reached this process yet. But the value is still valid for the `get` calls that wait for this
-        // load, because they all began before that invalidation completed.
+        // Return the loaded value without waiting until the shared store confirms that it has cached the value. The store might
+        // refuse the value because of an invalidation that has not reached this process yet. Even then, the waiting `get` calls
+        // may use the value, because they all began before that invalidation completed.
         const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         this.#storeInL1(flight, loaded, settings)

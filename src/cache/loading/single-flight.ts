@@ -39,8 +39,8 @@ export interface StaleValue {
  */
 export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: number, now: number): boolean {
   if (stale.version < settings.minVersion) return false
-  // One of the stale value's tags may have been invalidated since the value was read from the cache. If the value was already
-  // below a tag's version floor when it was read, `belowSince` is set, and the floors are not checked again.
+  // Check whether one of the stale value's cache tags has been invalidated since the value was read from the cache. If the value
+  // was already below a version floor when it was read (`belowSince` is set), this check ignores the tags' version floors.
   if (stale.seals !== null && !areTagsValid(stale.seals, stale.belowSince > 0 ? Number.MAX_SAFE_INTEGER : stale.version)) return false
   if (stale.belowSince > 0 && now - stale.belowSince >= settings.staleAfterRaiseMs) return false
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
@@ -100,9 +100,9 @@ export class Flight {
   /** The cache tags of the value being stored. Used only if this object tracks a call of the cache's `set` method, and not a load. */
   tags: readonly string[] = noTags
   /**
-   * True from the moment when this load of a cache key queries the shared store until the store's response turns out to
-   * be unusable. Used only when no bus reports invalidations. A caller that arrives while this is true needs a newer
-   * response from the store, and must not share this load.
+   * True if this load of a cache key has requested data that may become its result. Reset to false if the shared
+   * store's response turns out to be unusable. While this is true, a new caller must not share this load, because it
+   * needs newer data. Used only when there is no bus that reports cache invalidations.
    */
   answering = false
   #controller: AbortController | null = null
@@ -155,8 +155,8 @@ export class Flight {
   }
 
   /**
-   * Waits for the result of the load, with the caller's timeouts and stale settings. Calls `rejoin` to find another
-   * load if the result is too old for this caller.
+   * Waits for the result of loading a cache key, with the caller's timeouts and its settings for accepting stale
+   * values. Calls `rejoin` to find another load if the result is too old for this caller.
    */
   wait(settings: Settings, rejoin: Rejoin): Promise<unknown> {
     return new Promise((resolve, reject) => {

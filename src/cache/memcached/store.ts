@@ -279,7 +279,8 @@ class MemcachedCacheStore implements CacheStore {
         const record = decodeRecord(await this.#connection.get(`k:${key}`))
         if (record === null || record.token !== holder) return
       } catch {
-        // Stop waiting for the other client to load the value. The caller's next request to the cache store will detect the failure.
+        // The poll of Memcached has failed, so stop waiting for the other client to load the value. The caller's next request to
+        // Memcached will detect the failure.
         return
       }
     }

@@ -1,11 +1,11 @@
 /**
- * Tracks the acknowledgements that the publisher of an invalidation waits for. A node's *trust* is a lease during which
- * the node may rely on its L1. The wait finishes when every node with a trust lease has acknowledged the message, or
- * its lease has expired. Each node has then either applied the message or stopped trusting its L1.
+ * Tracks the acknowledgements that the publisher of a cache invalidation waits for. A node may rely on its in-process
+ * cache (L1) only while it holds a *trust* lease. The publisher waits until each such node has acknowledged the
+ * message, or the node's lease has expired. Each node has then either applied the message or stopped trusting its L1.
  *
- * Shortly after a new epoch of the bus has started, nodes can still hold leases from the previous epoch, and be missing
- * from the server's list. Until those leases have expired, the publisher needs as many acknowledgements as there were
- * subscribers that received the message.
+ * Redis stores the list of these leases. When that state is reset (a new epoch of the invalidation bus), nodes can
+ * briefly hold earlier leases that are missing from the list. Until those leases have expired, the publisher needs as
+ * many acknowledgements as there were subscribers that received the message.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
@@ -21,9 +21,8 @@ interface PendingAck {
    */
   readonly nodes: Map<string, number>
   /**
-   * An extra condition for the publisher of an invalidation, which applies until the time `until`: at least `needed`
-   * nodes must acknowledge the invalidation. Any node counts, even if the Redis server does not list it among the nodes
-   * that must acknowledge.
+   * Until the time `until`, Redis's list of the nodes that must acknowledge a cache invalidation may be incomplete. So
+   * until then, the publisher also waits for at least `needed` acknowledgements from any nodes, listed or not.
    */
   readonly unlisted: { readonly needed: number; readonly until: number; readonly acknowledged: Set<string> }
   readonly done: Deferred<void>

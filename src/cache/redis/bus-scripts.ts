@@ -40,8 +40,9 @@ return { epoch, tonumber(redis.call('HGET', B, 's')) }
 `
 
 /**
- * Numbers and publishes an invalidation message. A trust lease is the time during which a client may rely on its cached
- * values. ARGV: the arguments of `prelude`, then the message. Returns:
+ * Numbers and publishes a cache invalidation message. An epoch here names one sequence of message numbers. A trust
+ * lease is the time during which a client may rely on its cached values. ARGV: the arguments of `prelude`, then the
+ * message. Returns:
  * - the epoch and the number of the message,
  * - how long trust leases from before this epoch may still last,
  * - the number of subscribers that received the message,

@@ -93,13 +93,14 @@ class RedisCacheBus implements CacheBus {
    */
   #epoch: string | null = null
   /**
-   * The epoch to which the last invalidation message number that this node saw (`#lastSeenNumber`) belongs. An epoch of
-   * the invalidation bus names one sequence of message numbers.
+   * The invalidation bus numbers its messages, and gives each sequence of numbers a name, called its epoch. This is the
+   * epoch of the last message number that this node saw (`#lastSeenNumber`).
    */
   #lastEpoch = ''
   /**
-   * The first epoch of the cache's invalidation bus that this node saw. If the current epoch differs, the bus has
-   * changed its epoch, and nodes may still rely on their in-process caches under leases from an earlier epoch.
+   * The first epoch that this node saw on the cache's invalidation bus. An epoch of the bus names one sequence of
+   * message numbers. If the current epoch differs, other nodes may still hold leases from an earlier epoch, which let
+   * them rely on their in-process caches.
    */
   #firstEpoch: string | null = null
   #lastSeenNumber = 0
@@ -316,7 +317,10 @@ class RedisCacheBus implements CacheBus {
     this.#subscription?.reconnect()
   }
 
-  /** Reports that messages were missed while the bus was connected. The listener empties L1, which covers all missed invalidations. */
+  /**
+   * Reports that cache invalidations were missed while the invalidation bus was connected. The listener then empties
+   * the in-process cache (L1), which makes up for all of them.
+   */
   #reportMissedMessages(): void {
     this.#hasMissedMessages = false
     this.#listener?.regained(true)
@@ -362,7 +366,7 @@ class RedisCacheBus implements CacheBus {
   }
 }
 
-/** Splits the messages into batches of at most `changesPerMessageMax` invalidations. */
+/** Splits and regroups the messages for the invalidation bus, so that each group has at most `changesPerMessageMax` cache invalidations. */
 function* splitMessages(messages: readonly BusMessage[]): Generator<BusMessage[]> {
   let batch: BusMessage[] = []
   let count = 0

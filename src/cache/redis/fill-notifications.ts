@@ -11,8 +11,9 @@ import { Wakeup } from '../../std/async/wakeup.ts'
 const pollIntervalMs = 50
 
 /**
- * A caller that waits for a key to be filled. It is registered before the lease is requested, so that a notification
- * that arrives before the store's response is not lost.
+ * A caller that waits for another client to load the value of a cache key. The caller is registered before it asks
+ * Redis for the lease to load the value itself. This way, a notification that arrives before Redis's response is not
+ * lost.
  */
 export interface Waiter {
   /** Resolves when the notification arrives that the cache key has been filled, or after `forMs`. Never rejects. */
@@ -55,8 +56,8 @@ export class FillNotifications {
       if (waiters.size === 0 && this.#waiters.get(key) === waiters) this.#waiters.delete(key)
     }
     const wait = async (forMs: number, signal?: AbortSignal): Promise<void> => {
-      // Avoid creating a timer when `forMs` is 0. Every refresh of a cached value before its expiry passes 0 if another client is
-      // already loading the key.
+      // Avoid creating a timer when `forMs` is 0. That case is common: an early refresh of a cached value waits 0 ms if another
+      // client is already loading the key.
       if (forMs > 0) await wakeup.wait({ signal, ms: isListening ? forMs : Math.min(forMs, pollIntervalMs) })
       unregister()
     }

@@ -1,13 +1,14 @@
 /**
  * The operations of the cache's shared store, as Lua scripts. Redis runs each script atomically. `cache/l2/record.ts`
- * describes the layout of a record.
+ * describes the layout of the record that is stored for each cache key.
  *
- * Each script receives one key, the record, and derives from it the name of the set of waiters. Both keys have the same
- * hash tag, so they are in the same slot of a cluster. A waiter is a client that subscribes to its own channel. A fill
- * notifies each waiter once.
+ * Each script receives one Redis key, that of the record, and derives from it the key of the set of waiters. Both keys
+ * have the same hash tag, so they are in the same slot of a cluster. A waiter is a client that waits for another client
+ * to load the value, and subscribes to its own channel. Storing the loaded value notifies each waiter once.
  *
- * Leases expire according to the server's clock. If that clock jumps, two clients may load a key concurrently. An
- * outdated value still cannot be stored, because a fill requires the token of the latest lease.
+ * A lease gives one client the right to load a value. Leases expire according to the server's clock. If that clock
+ * jumps, two clients may load a key concurrently. An outdated value still cannot be stored, because storing a loaded
+ * value requires the token of the latest lease.
  */
 import { recordFormat } from '../l2/record.ts'
 

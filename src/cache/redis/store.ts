@@ -210,8 +210,9 @@ class RedisCacheStore implements CacheStore {
   }
 
   /**
-   * Converts a local deadline to the server's clock, and errs on the early side. A write that is refused too early only
-   * causes a load, but a write that is applied too late stores an outdated value.
+   * Converts a deadline from the local clock to the Redis server's clock, and errs on the early side. If a cache write
+   * is refused too early, the value only has to be loaded again. But a write that is applied too late stores an
+   * outdated value.
    */
   async #serverTimeAt(at: number): Promise<number> {
     if (this.#clock.now() === null) await this.#fetchServerTime()

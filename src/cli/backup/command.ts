@@ -79,6 +79,6 @@ function lowerProcessPriority(): void {
   try {
     setPriority(Math.max(getPriority(), constants.priority.PRIORITY_BELOW_NORMAL))
   } catch {
-    // A sandbox may forbid changing the priority. This does not affect the backup.
+    // A sandbox may forbid changing the priority of this process. This does not affect the backup.
   }
 }

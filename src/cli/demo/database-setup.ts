@@ -135,7 +135,7 @@ function describeLocations(roles: readonly (readonly [SaleDatabase, DatabaseLoca
     .join(', ')
 }
 
-/** Throws if the sale's table already exists, because the final checks assume that the sale started without data. */
+/** Throws if the flash sale demo's table already exists, because the demo's final checks assume that it started without data. */
 async function requireEmptyDatabase(role: SaleDatabase, url: string): Promise<void> {
   const [row] = await queryServer<{ n: number }>(
     url,

@@ -16,7 +16,7 @@ export interface Killable {
 export interface Kill {
   /** The number of commands that had completed when the demo triggered the kill of the process. */
   readonly at: number
-  /** The time of the kill, from `performance.now()`. */
+  /** The time at which the demo killed the process, from `performance.now()`. */
   readonly killedAt: number
   /** The time from the kill until the process was ready again, in milliseconds. */
   readonly downMs: number

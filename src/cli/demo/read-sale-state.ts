@@ -23,14 +23,14 @@ export interface OrderRow {
 export interface SaleState {
   readonly items: ReadonlyMap<string, { readonly price: number; readonly remaining: number }>
   readonly wallets: ReadonlyMap<string, { readonly balance: number }>
-  /** The order rows, in the sequence in which they were written. */
+  /** The rows of the orders table, in the sequence in which they were written. */
   readonly orders: readonly OrderRow[]
 }
 
 /** The names of the sale's databases, in the order in which the app declares them. */
 export type SaleDatabase = 'stock' | 'orders' | 'wallet'
 
-/** A function that runs a SQL query directly on one of the sale's databases, bypassing Headrace. */
+/** A function that runs a SQL query directly on one of the databases of the flash sale demo, bypassing Headrace. */
 export type ReadRows = <Row>(database: SaleDatabase, sql: string) => Promise<Row[]>
 
 /** How long a read waits for a lock, in milliseconds. */

@@ -58,7 +58,8 @@ export class RollingRestart {
 
   /** Called with the failed response whenever a request is retried. Records the failure if the rolling restart is in progress. */
   onRetry({ code }: JobResponse): void {
-    // ECONNREFUSED does not count as a failure. The client returns this code for an excluded node, without sending the request.
+    // ECONNREFUSED does not count as a failure. The demo's client returns this code without sending the request if the node is
+    // excluded from receiving requests.
     if (this.running && code !== 'ECONNREFUSED') this.failures.push(code ?? 'none')
   }
 

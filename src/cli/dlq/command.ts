@@ -141,7 +141,7 @@ function parsePosition(text: string): number {
 
 async function list(terminal: Terminal, options: Options): Promise<number> {
   const wantsEach = options.each === true || terminal.json
-  // If stdout is a pipe, print the table of individual dead letters instead of the groups, because scripts parse that table.
+  // If stdout is a pipe, print the table of individual dead letters instead of grouping them by error, because scripts parse that table.
   if (options.byError === true || (!wantsEach && process.stdout.isTTY)) await listGroups(terminal, options)
   else {
     const page = await readMatchingPage(options)

@@ -2,14 +2,14 @@
  * `headrace dlq redrive --all` lists the matching dead letters, and then asks the owner to redrive them, one page per
  * request.
  *
- * - The dead letters are listed once, before any of them is redriven. Commands that fail during the run are not in the
- *   list, so the run always finishes.
+ * - The dead letters are listed once, before any of them is redriven. Commands that fail during the redrive are not in
+ *   the list, so the redrive always finishes.
  * - The list is then sent to the owner in one or more passes, in order of position. If the owner has no capacity for a
  *   dead letter, that dead letter is deferred to the next pass. The later dead letters with the same key are deferred
  *   too, so that they stay behind it.
  *
  * The owner redrives a dead letter only if it has not changed since it was listed (`ListedDeadLetter`). So a page whose
- * response was lost can safely be resent to any owner, and two concurrent runs split the dead letters between them.
+ * response was lost can safely be resent to any owner, and two concurrent redrives split the dead letters between them.
  */
 import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
@@ -49,8 +49,8 @@ const runDeadLettersMax = 2_000_000
 const pageSizeMin = 8
 const pageSizeMax = 1_000
 /**
- * The page size is reduced if a page of redriven commands takes longer than this to apply, in milliseconds. Callers of
- * new commands have to wait for the same time.
+ * Dead letters are redriven in pages. If a page takes longer than this many milliseconds to apply, the page size is
+ * reduced, because new commands have to wait while a page is applied.
  */
 const pageMsMax = 200
 const retryBackoff = { baseMs: 20, maxMs: 500 }
@@ -111,8 +111,8 @@ export async function redriveAll(
 }
 
 /**
- * Sets the `frees` flag on each dead letter whose key this `redrive --all` will unblock, by redriving the dead letter
- * that blocks the key.
+ * Sets the `frees` flag on each dead letter whose key this `redrive --all` will unblock. A key will be unblocked if the
+ * dead letter that blocks it is among those to be redriven.
  */
 function markUnblockedKeys(deadLetters: readonly RedriveItem[]): RedriveItem[] {
   const unblockedKeys = new Set(deadLetters.filter(({ blocks }) => blocks).map(({ key }) => key))
@@ -172,7 +172,7 @@ class RedriveRun {
     const read = pageReader(this.#node)
     const deadLetters: RedriveItem[] = []
     let scanned = 0
-    // The first request is not retried, so that the command fails immediately if the node is unreachable from the start.
+    // The first request is not retried, so that `headrace dlq redrive --all` fails immediately if the node is unreachable from the start.
     for await (const deadLetter of iterateDeadLetters((...page) =>
       page[0] === 0 ? read(...page) : this.#withRetry(() => read(...page)),
     )) {

@@ -6,7 +6,7 @@ import { type BatchSample, type BatchTime, fitBatchTime, type LanePrediction, pr
 import type { NodeSample, Observation } from './metrics-poller.ts'
 
 export interface BacklogRun {
-  /** The target rate in commands per second. Null in a closed-loop run, which has no target rate. */
+  /** The target rate in commands per second. Null in a closed-loop load test, which has no target rate. */
   readonly rate: number | null
   /** The average number of commands that the load test sent per second. */
   readonly sentPerSecond: number
@@ -28,7 +28,7 @@ export interface BacklogStatistics {
      * durations divided by the duration of the load test.
      */
     readonly inFlight: number
-    /** The mean number of commands waiting on disk, over the samples taken during the run. Null if no sample was taken. */
+    /** The mean number of commands waiting on disk, over the samples taken during the load test. Null if no sample was taken. */
     readonly queuedOnDisk: number | null
     /**
      * The growth of the backlog in commands per second, between the first and the last sample taken during the load

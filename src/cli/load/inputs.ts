@@ -15,7 +15,7 @@ import { CliError, exitCodes } from '../shell/exit-codes.ts'
 /** Returns the input of command `index` as JSON text, or null if there are no more inputs. */
 export type NextInput = (index: number) => string | null | Promise<string | null>
 
-/** Returns the input of command `i` as plain data. Returning null or undefined ends the run. */
+/** Returns the input of command `i` as plain data. Returning null or undefined ends the load test. */
 type InputGenerator = (i: number, random: Random) => unknown
 
 export interface InputFlags {

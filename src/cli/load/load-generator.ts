@@ -27,7 +27,7 @@ export interface LoadOptions {
   readonly idOf: (index: number) => string
   /** Returns whether the request at `index` is a command or a query. By default, all requests are commands. */
   readonly kindOf?: ((index: number) => JobKind) | undefined
-  /** The maximum number of commands to send. By default, the run continues until `next` returns null or `durationMs` has elapsed. */
+  /** The maximum number of commands to send. By default, the load test continues until `next` returns null or `durationMs` has elapsed. */
   readonly commandsMax?: number | undefined
   /** The time after which no new commands are sent. By default, there is no time limit. */
   readonly durationMs?: number | undefined
@@ -62,7 +62,10 @@ export interface LoadResult {
 
 /** The resolution of the timer that schedules commands in an open-loop (fixed-rate) load test, in milliseconds. */
 const tickMs = 1
-/** The minimum time to wait for a command's input, in milliseconds, even if the load test is due to end sooner. */
+/**
+ * The minimum time that a load test waits for its input source to supply the next command's input, in milliseconds. It
+ * applies even if the test is due to end sooner.
+ */
 const inputWaitMsMin = 250
 /** The maximum delay that `setTimeout` supports, in milliseconds. */
 const timerMsMax = 2 ** 31 - 1

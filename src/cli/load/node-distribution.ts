@@ -75,7 +75,10 @@ export interface NodeCosts {
   readonly commandMs: number | null
 }
 
-/** The connections and command keys of a load test, whose requests a load balancer may have distributed over the nodes. */
+/**
+ * Describes what a load balancer may have distributed over the nodes during a load test: the number of connections, and
+ * the number of requests per command key.
+ */
 export interface BalancedRun {
   readonly connections: number
   /** The number of requests for each key. Null if the keys were not counted. */

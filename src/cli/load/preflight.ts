@@ -24,8 +24,9 @@ interface PreflightTargets {
 type Paths = Readonly<Record<string, { readonly get?: Readonly<Record<string, unknown>> }>>
 
 /**
- * Checks that the node is reachable, and defines the command and the query of the load test. Returns the query's
- * description, or null if the load test has no query. Throws 'node-unreachable', 'command-unknown' or 'query-unknown'.
+ * Checks that the node is reachable, and that its app defines the command and the query of the load test. Returns the
+ * query's description, or null if the load test has no query. Throws 'node-unreachable', 'command-unknown' or
+ * 'query-unknown'.
  */
 export async function runPreflight(
   transport: Transport,
@@ -42,7 +43,8 @@ export async function runPreflight(
     )
   if (reply.redirect?.to.endsWith('/openapi.json') === true) throw redirectError(reply.redirect, reply.url, '/openapi.json')
   const described = documentOf(reply.text)?.['paths']
-  // If the OpenAPI document is unavailable, for example because a proxy hides it, assume that the node has the command and the query.
+  // If the OpenAPI document is unavailable, for example because a proxy hides it, assume that the node has the command and the
+  // query that the load test uses.
   const paths = reply.status === 200 && typeof described === 'object' && described !== null ? (described as Paths) : {}
   if (command !== null) requireRoute(url, 'command', paths, command)
   if (query === null) return null

@@ -43,8 +43,8 @@ export class QueryInputs {
   }
 
   /**
-   * Called for each command that is sent. If the command's input contains the query's parameters, the command counts as
-   * a write to the key that the query reads.
+   * Called for each command that the load test sends. If the command's input contains the parameters of the load test's
+   * query, the command counts as a write to the data that the query reads with those parameter values.
    */
   recordWrite(input: string): void {
     if (this.#hasOverflowed) return

@@ -1,4 +1,4 @@
-/** Prints a node's measurements from a load run next to the predictions of the models, in human-readable form. */
+/** Prints a node's measurements from a load test next to the predicted values, in human-readable form. */
 import { formatBytes, formatCount, formatDuration } from '../../std/text/format.ts'
 import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import type { CacheStatistics } from './cache-statistics.ts'

@@ -1,4 +1,4 @@
-/** Prints the results of a load run in human-readable form: the responses, the throughput and the latency distribution. */
+/** Prints the results of a load test in human-readable form: the responses, the throughput and the latency distribution. */
 import { formatCount, formatDuration } from '../../std/text/format.ts'
 import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import { type CodeCounts, type HistogramBar, type Latency, type LoadSummary, type ReadSummary, total } from './response-statistics.ts'

@@ -13,7 +13,7 @@ export interface SendOptions {
   readonly timeoutMs: number
   /** Aborting this signal stops the retries. A request in flight is still awaited. */
   readonly signal?: AbortSignal | undefined
-  /** Called with the final response of each job. */
+  /** Called with the final response of each job (a command or a query). */
   readonly onResponse: (response: JobResponse, job: Job) => void
   /** Called for each response that causes a job (a command or a query) to be retried. */
   readonly onRetry: (response: JobResponse, job: Job) => void

@@ -43,7 +43,7 @@ export interface LoadSummary {
   readonly histogram: readonly HistogramBar[]
 }
 
-/** The summary of the queries of a load run. */
+/** A summary of the queries that a load test sent. */
 export interface ReadSummary {
   readonly query: string
   readonly requests: number

@@ -17,7 +17,10 @@ export interface Job {
   readonly id: string
   /** The input of a command as JSON text, or the parameters of a query as a URL query string. */
   readonly input: string
-  /** The time at which the job was scheduled to be sent, in milliseconds on the monotonic clock. Latency is measured from this time. */
+  /**
+   * The time at which the load test was scheduled to send this request, in milliseconds on the monotonic clock. Latency
+   * is measured from this time.
+   */
   readonly dueAt: number
   /** True if this job deliberately sends a command a second time, to check idempotency. */
   readonly repeat: boolean

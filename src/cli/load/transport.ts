@@ -41,8 +41,8 @@ interface Target {
 }
 
 /**
- * The error for a request to a node that is excluded from the load run. It imitates a refused connection, so the client
- * immediately tries another node.
+ * The error for a request to a node that is excluded from the load test. It imitates a refused connection, so the
+ * client immediately tries another node.
  */
 const excludedError = Object.assign(new Error('it is left out'), { code: 'ECONNREFUSED' })
 

@@ -151,8 +151,8 @@ async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise
   try {
     return await run(engine)
   } catch (error) {
-    // The engine's error explains how to create its missing SQL functions. A user who only inspects locks should instead learn
-    // that the database has no locks.
+    // If the engine's SQL functions are missing, its error explains how to create them. Replace that error, because a user who
+    // only inspects locks just needs to know that the database has none.
     if (!HeadraceError.is(error) || error.code === 'tables-outdated' || !error.message.includes('postgresLocksSql')) throw error
     const schema = flags.schema ?? 'public'
     throw new CliError(

@@ -27,7 +27,10 @@ interface Claim {
   readonly prepared: number
 }
 
-/** The warning about the consequences of releasing the databases of a lost home to a new home, split into lines that fit a terminal. */
+/**
+ * The warning that is shown when a new home is allowed to take over the databases of a lost home. It is split into
+ * lines that fit a terminal.
+ */
 const warning = [
   "The next home has none of the lost home's ids, so it treats every id as new.",
   'A resent command is applied twice, so stop retries and replays before the app',

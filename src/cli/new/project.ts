@@ -42,7 +42,8 @@ export function createProject(terminal: Terminal, { database, install }: Project
   files.set('package.json', `${JSON.stringify(buildPackageJson(name, database, ownPackage, tarball), null, 2)}\n`)
 
   requireEmptyFolder(folder)
-  // Pack Headrace before writing the other files. If packing fails, the folder is still empty and the user can retry.
+  // Create the npm tarball of Headrace before writing the project's other files. If that fails, the project folder is still empty
+  // and the user can retry.
   if (tarball !== null) packHeadrace(folder, tarball)
   for (const [file, text] of files) writeFileSync(join(folder, file), text, { flag: 'wx' })
   if (install) {

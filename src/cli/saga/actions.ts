@@ -171,8 +171,8 @@ async function listParkedIds(log: SagaLog, name: string | undefined): Promise<st
 }
 
 /**
- * Builds the filter for the name of a definition. The name may include the kind, as in `saga/trip`. A name without a
- * kind matches definitions of every kind.
+ * Builds the filter that selects runs by the name of their definition (a saga, TCC transaction or three-phase commit).
+ * The name may include the kind, as in `saga/trip`. A name without a kind matches definitions of every kind.
  */
 function nameFilter(name: string | undefined): { readonly names?: readonly string[] } {
   if (name === undefined) return {}

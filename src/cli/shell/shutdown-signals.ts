@@ -69,7 +69,7 @@ export function signalWhenOrphaned(): void {
     try {
       return emit(...event)
     } finally {
-      // Record the time after the program's signal listeners have run, because they may be slow.
+      // Record the time of the signal only after the program's signal listeners have run, because they may be slow.
       lastSignalAt = performance.now()
     }
   }) as typeof process.emit

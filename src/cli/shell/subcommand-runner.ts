@@ -56,7 +56,8 @@ export function reportError(terminal: Terminal, error: unknown): number {
 
 /** Masks the passwords of all URLs in the text. This is needed because the error messages of the argument parser quote the command line. */
 export function withoutPasswords(text: string, args: readonly string[] = process.argv): string {
-  // Take the passwords from the original arguments, because the text alone does not show where a password with spaces ends.
+  // Take the passwords to mask from the original command-line arguments, because the message text alone does not show where a
+  // password with spaces ends.
   const passwords = args.flatMap((word) => /:\/\/[^:/]*(:.*@)/s.exec(word)?.[1] ?? [])
   return passwords
     .reduce((rest, password) => rest.replaceAll(password, ':***@'), text)

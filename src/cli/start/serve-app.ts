@@ -198,7 +198,8 @@ async function announce(
     terminal.print(dim(capacitySummary))
     terminal.print()
   }
-  // The owner may be restarting because the first command crashed it. That must not stop the node, so ignore a failure here.
+  // The first command that a client sent may have crashed the owner, which would then be restarting. That must not stop the node,
+  // so ignore a failure here.
   const openapi = await link.operations.openapi('').catch(() => null)
   if (openapi !== null) {
     terminal.print('Try:')

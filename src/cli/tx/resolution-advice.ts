@@ -28,9 +28,9 @@ export interface Advice {
 }
 
 /**
- * Returns advice on how to resolve an in-doubt transaction. Returns null if no branch is still prepared. Also returns
- * null if the transaction's home is known, unless the transaction may have committed or rolled back in a database that
- * is now unreachable.
+ * Returns advice on how to resolve an in-doubt transaction. Returns null if no branch is still prepared. Otherwise
+ * there is advice in two cases: the transaction's home is unknown, or the transaction may have committed or rolled back
+ * in a database that is now unreachable. In all other cases, returns null.
  *
  * `mayHaveFiles` is true if the app may have SQLite files, which this function does not inspect.
  */

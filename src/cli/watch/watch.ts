@@ -95,8 +95,9 @@ class WatchedProgram {
   /** Stops the child process, and resolves when it has exited. */
   async stop(reason: 'restart' | 'watcher ends', immediate: AbortSignal): Promise<void> {
     this.#stopping = true
-    // When the `--watch` process exits, it closes its pipe to the watched program instead of sending a signal. The program may
-    // already have received the same signal as the `--watch` process, and only the program can detect that.
+    // When the `--watch` process exits, it stops the watched program by closing their pipe instead of sending a signal. The
+    // program may already have received the same signal as the `--watch` process, such as Ctrl-C, and a second signal would force
+    // an immediate shutdown.
     if (reason === 'restart') this.#process.kill('SIGTERM')
     else this.#pipe()?.destroy()
     if ((await withTimeout(withAbort(this.#exited, immediate), stopTimeoutMs)) === timedOut)

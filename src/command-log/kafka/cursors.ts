@@ -1,12 +1,12 @@
 /**
- * Tracks the reader's position in each Kafka partition, and handles positions that no longer exist.
+ * Tracks the read position in each Kafka partition, and handles positions that no longer exist.
  *
  * A position has the form `topic id:offset:epoch`. A *gap* means that the next messages to read are missing from a
  * partition: its oldest messages were deleted, its end was truncated, or its topic was recreated.
  *
- * A gap stops the reader. To continue, an operator sets the option `passGap` to the digest of the position at the gap.
- * While home still stores that position, the reader skips the gaps that it finds at startup. Later gaps are therefore
- * not skipped.
+ * A gap stops the reading from Kafka. To continue, an operator sets the option `passGap` to the digest of the position
+ * at the gap. The option skips only gaps that are found at startup, and only while home still stores that position. So
+ * the option does not skip later gaps, even if it stays set.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
@@ -23,9 +23,9 @@ export interface Cursor {
   readonly lane: string
   partition: Partition
   from: Offset
-  /** True until the first successful fetch from this partition since the reader started. */
+  /** True until the first successful fetch from this Kafka partition since reading of the log started. */
   isAtStart: boolean
-  /** True if the broker reported that the offset `from` is out of range. The reader then queries the broker for the available offsets. */
+  /** True if the Kafka broker reported that the offset `from` is out of range. The broker is then queried for the available offsets. */
   isOutOfRange: boolean
   isBusy: boolean
   /**

@@ -15,8 +15,8 @@ const controlBit = 1 << 5
 export interface Offset {
   readonly offset: number
   /**
-   * The epoch of the leader that wrote the record batch just before this offset, or -1 if unknown. The broker uses the
-   * epoch to check that this batch still exists.
+   * Kafka's leader epoch for the record batch just before this offset, or -1 if unknown. The broker uses the leader
+   * epoch to check that this record batch still exists.
    */
   readonly epoch: number
 }

@@ -81,8 +81,8 @@ async function lastBetween(
     const [fetched] = (await fetchFrom(session, [{ partition, from: { offset, epoch: -1 } }], 0)) as [FetchResult]
     session.check(fetched.errorCode, readAction(partition.topic))
     for (const { record } of fetched.records) if (record.key?.equals(key) === true) found = record.value
-    // An empty fetch means that no records remain in the range. The exception is a new leader that does not know yet what its
-    // followers have replicated, which is treated as an error.
+    // An empty fetch means that no records remain in the range of offsets being searched. The exception is a new Kafka partition
+    // leader that does not know yet what its followers have replicated. That case is treated as an error.
     if (fetched.next.offset === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, readAction(partition.topic))
     offset = fetched.next.offset === offset ? end : fetched.next.offset
   }

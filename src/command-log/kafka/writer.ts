@@ -40,7 +40,7 @@ const batchBytesMax = 900 * 1024
 const sequencesMax = 2 ** 31
 
 /**
- * The transient errors that a transaction coordinator returns while it is starting, moving to another broker, or
+ * The transient errors that Kafka's transaction coordinator returns while it is starting, moving to another broker, or
  * finishing the previous transaction.
  */
 const coordinatorBusyErrors: readonly unknown[] = ['CONCURRENT_TRANSACTIONS', 'COORDINATOR_LOAD_IN_PROGRESS']

@@ -31,8 +31,8 @@ const messagesMax = 32
  */
 const longPollMs = 5_000
 /**
- * How often the consumer registers with the proxy again, in milliseconds. A proxy drops a consumer that has not
- * announced itself for two minutes.
+ * How often the consumer registers with the RocketMQ proxy again, in milliseconds. A proxy drops a consumer that has
+ * not announced itself for two minutes.
  */
 const joinEveryMs = 10_000
 
@@ -48,7 +48,10 @@ export interface Delivery extends LogEntry {
   readonly name: string
   readonly queue: number
   readonly messageId: string
-  /** The receipt handle of the latest delivery. Only the latest delivery of a message can be acknowledged. */
+  /**
+   * The handle with which RocketMQ identifies the latest delivery of this message (its receipt handle). Only the latest
+   * delivery of a message can be acknowledged.
+   */
   handle: string
 }
 
@@ -78,8 +81,8 @@ export class BrokerTopic {
   }
 
   /**
-   * Registers this consumer with the proxy. Returns the number of deliveries after which the consumer group stops
-   * retrying a message. Throws if the group is not ordered.
+   * Registers this consumer with the RocketMQ proxy. Returns the number of deliveries after which the consumer group
+   * stops retrying a message. Throws if the group is not configured for ordered delivery.
    */
   async join(): Promise<number> {
     const { topics, group } = this.#options

@@ -13,8 +13,8 @@ export const rocketmqLogCapabilities: LogCapabilities = Object.freeze({ position
 
 export interface RocketmqLogOptions {
   /**
-   * The URL of the proxies' gRPC ports, such as `rocketmq://key:secret@host:8081,other:8081`. It accepts the other
-   * options as parameters, and the TLS parameters.
+   * The URL of the RocketMQ proxies' gRPC ports, such as `rocketmq://key:secret@host:8081,other:8081`. The URL's
+   * parameters may contain the other options and the TLS settings.
    */
   readonly url: string | undefined
   /**

@@ -6,7 +6,7 @@ import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definiti
 import { digestOf } from '../../std/hash.ts'
 import { commandHeaders, type LogEvent, type LogMessage } from '../contract.ts'
 
-/** The longest message group that a proxy accepts by default, in bytes. */
+/** The maximum length of a message group name (RocketMQ's ordering key) that a RocketMQ proxy accepts by default, in bytes. */
 const groupBytesMax = 63
 /** The size limit of a compressed body after decompression. It equals the broker's default limit for an uncompressed body. */
 const decompressedBytesMax = 4 * 1024 ** 2
@@ -35,9 +35,9 @@ export function toLogMessage(topic: string, queue: string, message: definition.M
 }
 
 /**
- * Decompresses a gzip or zlib body. The proxy also reports gzip for bodies that older clients compressed with zlib. A
- * body that cannot be decompressed is returned unchanged. It is then not valid JSON, so the message becomes a dead
- * event.
+ * Decompresses a gzip or zlib message body. Both are accepted, because the RocketMQ proxy also reports gzip for bodies
+ * that older clients compressed with zlib. A body that cannot be decompressed is returned unchanged. It is then not
+ * valid JSON, so the message becomes a dead event.
  */
 function decompress(bytes: Buffer): Buffer {
   try {

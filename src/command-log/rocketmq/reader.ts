@@ -34,8 +34,9 @@ interface ReadState {
   readonly brokerTopic: BrokerTopic
   isBusy: boolean
   /**
-   * The broker has finished redelivering the unacknowledged messages that it delivered before this time. This copy of
-   * `brokerTopic.settledAt` is updated only after the received messages were added to the list that `read` returns.
+   * A time that marks the progress of redelivery: every unacknowledged message that the broker first delivered before
+   * this time has been redelivered. The value is copied from `brokerTopic.settledAt`, but only after the received
+   * messages have been added to the list that `read` returns.
    */
   settledAt: number
   error: HeadraceError | null

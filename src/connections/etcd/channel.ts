@@ -64,8 +64,8 @@ export class Channel {
       this.#opened.resolve(unreachableFailure(this.where, message, tls !== null))
       this.#end()
     }
-    // Wait for the member's HTTP/2 settings, because only they state how many concurrent streams it accepts. Node.js queues the
-    // streams beyond that limit.
+    // Wait for the etcd server's HTTP/2 settings, because only they state how many concurrent streams it accepts. Node.js queues
+    // the streams beyond that limit.
     this.#session.once('remoteSettings', () => this.#opened.resolve(null))
     this.#session.on('goaway', () => this.retire())
     for (const each of [socket, this.#session]) {

@@ -37,7 +37,7 @@ export interface EtcdConnectionOptions {
    * or `-`. Default: 'headrace/'.
    */
   readonly prefix?: string | undefined
-  /** The timeout of one request, including its retries on other members, in milliseconds. Default: 5000. */
+  /** The timeout of one request, including its retries on other members of the etcd cluster, in milliseconds. Default: 5000. */
   readonly timeoutMs?: number | undefined
 }
 

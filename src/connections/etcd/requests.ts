@@ -100,13 +100,10 @@ export function put(key: string, value: string | Buffer, lease?: bigint | 'same'
 export const remove = (key: string): Buffer => encode([[3, encode([[1, key]])]])
 
 export interface TransactionResponse {
-  /** True if all comparisons of the transaction were true. */
+  /** True if all comparisons (preconditions) of the etcd transaction held. */
   readonly succeeded: boolean
   readonly revision: bigint
-  /**
-   * One entry for each operation in the list (success or failure) that etcd executed. The entry of a `get` lists the
-   * keys that it found.
-   */
+  /** One entry for each operation that etcd executed in the transaction. The entry of a `get` lists the keys that it found. */
   readonly found: readonly (readonly KeyValue[])[]
 }
 

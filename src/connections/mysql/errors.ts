@@ -211,7 +211,8 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
  * in the message text, where they appear in the same order in every language.
  */
 function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: MysqlClientError): string[] | null {
-  // Take the last quoted string in the error message, because the offending value comes before the name of the constraint or column.
+  // The name of the constraint or column is the last quoted string in the error message. An earlier quoted string may be the
+  // offending value.
   const quoted = /'([^']*)'[^']*$/.exec(sqlMessage)?.[1] ?? ''
   switch (number) {
     case errno.duplicateKey:

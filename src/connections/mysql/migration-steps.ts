@@ -133,7 +133,8 @@ export async function runMysqlSteps(query: Query, tables: Tables, where: string,
   await lockMysqlSteps(query, where, waitS)
   refuseNewer(tables, where, await version())
   try {
-    // Evaluate each condition with a query instead of using PREPARE, which a server refuses once it has reached max_prepared_stmt_count.
+    // Each migration statement may have a condition that says whether it must run. Evaluate that condition with a query instead
+    // of using PREPARE, which a server refuses once it has reached max_prepared_stmt_count.
     for (const { when, sql } of tables.steps.flatMap((step, index) => statementsOf(tables, step, index)))
       if (when === undefined || Number((await query(`select ${when} as due`))[0]?.['due']) === 1) await query(sql)
   } catch (error) {

@@ -23,8 +23,8 @@ export function openPool(driver: MysqlDriver, target: MysqlTarget, limits: PoolL
     ...target.options(driver),
     ...limits,
     idleTimeout: idleMs,
-    // Headrace sends its own statements at the start and end of a branch together in one call. The app's statements are checked
-    // before they are sent.
+    // Allow several statements per call, because Headrace sends its own statements together at the start and end of a branch. The
+    // app's statements are checked before they are sent.
     multipleStatements: true,
     // Count changed rows instead of matched rows, and never send a local file to a server that requests one.
     flags: ['-FOUND_ROWS', '-LOCAL_FILES'],

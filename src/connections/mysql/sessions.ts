@@ -24,7 +24,10 @@ import { type ConnectionState, Connection, type ConnectionHost } from './connect
  * lost in the network keeps its locks.
  */
 const idleSMin = 300
-/** How often the first caller in the wait queue checks for a spare connection that can be closed, in milliseconds. */
+/**
+ * While callers wait for a connection, the first of them checks at this interval whether a non-essential connection can
+ * be closed to make room. In milliseconds.
+ */
 const spareEveryMs = 250
 /** How long a statement waits for a metadata lock during a schema change, in seconds. */
 const schemaWaitS = 10
@@ -193,8 +196,8 @@ export class MysqlSessions implements ConnectionHost {
     const { lifetime, max, closeSpare } = this.#options
     const slot = deferred<void>()
     this.#waiting.add(slot.resolve)
-    // Keep checking for a non-essential connection that can be closed, because a branch may be prepared during the wait and then
-    // hold its connection for a long time.
+    // While waiting for a free connection, keep trying to close a connection that is not essential. A prepared branch may hold
+    // such a connection for a long time, and more branches may be prepared during the wait.
     const stopPolling = lifetime.every(spareEveryMs, 'busy', () => {
       const [first] = this.#waiting
       if (first === slot.resolve) closeSpare()

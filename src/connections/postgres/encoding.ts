@@ -74,7 +74,10 @@ export const completeEncoding = new ServerEncoding(null)
  */
 export const asciiEncoding = new ServerEncoding(new Set())
 
-/** Reverses `ServerEncoding.encodeJson`. Leaves any output of `JSON.stringify` unchanged. */
+/**
+ * Restores the characters that `ServerEncoding.encodeJson` escaped for the server's encoding. Leaves any output of
+ * `JSON.stringify` unchanged.
+ */
 export const unescapedJson = (json: string): string =>
   json.includes('\\u') ? json.replace(escapes, (found) => (found === '\\\\' ? found : (JSON.parse(`"${found}"`) as string))) : json
 

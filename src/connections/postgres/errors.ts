@@ -165,8 +165,8 @@ function lockedTableOf(error: unknown): string | undefined {
 }
 
 /**
- * Returns true if a write failed because this server is read-only. A function or a foreign table can raise the same
- * SQLSTATE on a writable server, so the reporting server function is checked too.
+ * Returns true if a write failed because this server is read-only. A SQL function or a foreign table can raise the same
+ * SQLSTATE on a writable server. So this also checks which of PostgreSQL's internal routines raised the error.
  */
 export function isRefusedAsReadOnly(error: unknown): boolean {
   return sqlState(error) === '25006' && /^(?:PreventCommand|$)/.test(textFieldOf(error, 'routine'))
@@ -257,8 +257,8 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
     case '53300':
       return make('engine-unavailable', `has too many connections: ${summary}. Raise max_connections, or lower poolMax.`)
     case '53200':
-      // Check which server function reported the error. PREPARE TRANSACTION also runs deferred triggers, which can exhaust the
-      // lock table and cause the same SQLSTATE.
+      // This SQLSTATE does not always mean that there are too many prepared transactions, so check which server function reported
+      // the error. PREPARE TRANSACTION also runs deferred triggers, which can exhaust the lock table and cause the same SQLSTATE.
       return phase === 'prepare' && /^(?:MarkAsPreparing)?$/.test(textFieldOf(error, 'routine'))
         ? make(
             'prepare-full',

@@ -18,7 +18,10 @@ export interface ListenerOptions<Session> {
   /** The timeout of one statement, in milliseconds. */
   readonly timeoutMs: number
   acquire(): Promise<PostgresConnection>
-  /** Starts listening on a new session. The result becomes the result of `ready()`. */
+  /**
+   * Starts listening for PostgreSQL notifications on a new session. The listener's `ready()` method resolves with the
+   * value that this function returns.
+   */
   listen(send: (text: string) => Promise<unknown>): Promise<Session>
   onNotification(payload: string): void
   /**

@@ -30,8 +30,8 @@ export interface MovableTables extends TableGroup {
   /** A LIKE pattern for the names of the functions that move with the tables. */
   readonly functions?: string
   /**
-   * True if these tables will be created from scratch in the target schema when there are none to move there. The move
-   * is then refused if the tables do exist in a schema that the search path does not lead to.
+   * True if these tables will be created in the target schema when none are found to move. Finding none is then an
+   * error if the tables do exist, but in a schema that cannot be found through the search path.
    */
   readonly isExpected?: boolean
   /** Throws if the tables are in use and must not be moved. Called both before and after the tables are locked. */

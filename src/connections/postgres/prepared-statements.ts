@@ -72,8 +72,8 @@ export interface StatementUse {
    */
   readonly cached: CachedStatement | null
   /**
-   * The cached parameter types of the prepared statement. If set, its SQL text is also parsed as an unnamed statement,
-   * and the server must infer these same types.
+   * The cached parameter types of the prepared statement, set only if they must be checked again. For this check, the
+   * SQL text is also parsed as an unnamed statement, and the server must infer the same types.
    */
   readonly expected?: string
 }
@@ -141,8 +141,8 @@ export class PreparedStatements {
   }
 
   /**
-   * Marks cached prepared statements as ready for reuse, after the pipeline that prepared them has succeeded. `types`
-   * holds the parameter types of the one statement for which the pipeline requested them from the server.
+   * Marks cached prepared statements as ready for reuse, after the pipeline that prepared them has succeeded. A
+   * pipeline asks the server for the parameter types of at most one statement, and `types` holds those types.
    */
   confirm(uses: readonly StatementUse[], types: string | null): void {
     for (const { cached } of uses) {

@@ -6,8 +6,9 @@
  * lock.
  * - Earlier releases look only in `public`, and create missing tables there. So new tables also go to `public`, unless
  *   an option names a schema or `headrace migrate` has created one. Earlier releases cannot use that schema anyway.
- * - While the tables are in another schema, a domain in `public` reserves the name of their leading table. This makes
- *   CREATE TABLE fail in every release and script. Migration tools ignore domains.
+ * - While the tables are in another schema, a PostgreSQL domain (a user-defined type) in `public` takes the name of the
+ *   set's main table. This makes CREATE TABLE for that name fail in every release and script. Migration tools ignore
+ *   domains.
  *
  * The option `schema` selects an additional, independent set of tables. That set is neither located automatically nor
  * protected against duplicates.
@@ -180,9 +181,9 @@ ${reserveNameSql(tables)}`
 
 /**
  * Moves the queue or lock tables, which all programs on a database share, to another schema. Call it after `moveTables`
- * has moved Headrace's own tables, in the same transaction. The shared tables belong to the schema `public`. So they
- * move only when the Headrace tables that belong to `public` move, and never when another app's tables do. Throws
- * 'engine-refused' while programs that use the shared tables are connected.
+ * has moved Headrace's own tables, in the same transaction. The shared tables are always looked up through the schema
+ * `public`. So they move only together with the Headrace tables of an app that uses `public`, and never with those of
+ * another app. Throws 'engine-refused' while programs that use the shared tables are connected.
  */
 export async function moveSharedTables(run: Run, tables: SharedTables, to: string, database: string): Promise<string[]> {
   const refuseInUse = async (): Promise<void> => {

@@ -2,11 +2,12 @@
  * Determines the schema that contains Headrace's tables. Statements name the schema explicitly, so `search_path` is
  * never changed.
  *
- * Unless an option sets their schema, the tables belong to a schema of the search path, called the base schema. Either
- * the tables are in the base schema, or they have a location note that names it. A location note is a comment on the
- * leading table, which is the table that represents its group. So apps with different search paths never share tables,
- * and a URL is enough to find tables that were moved. New tables go to the schema `headrace`. If the search path starts
- * with a schema other than `public`, such as `shop`, they go to `headrace_shop`.
+ * Unless an option sets their schema, the tables are associated with one schema of the search path, called the base
+ * schema. Either the tables are in the base schema, or they have a location note that names the base schema. A location
+ * note is a SQL comment on one table that represents a whole group of tables, such as the queue's tables. So apps with
+ * different search paths never share tables, and a URL is enough to find tables that were moved. New tables go to the
+ * schema `headrace`. If the search path starts with a schema other than `public`, such as `shop`, they go to
+ * `headrace_shop`.
  *
  * Any role that can create a table can write a location note on it. So a note is trusted only if its writer could also
  * have created the table in the search path. Untrusted notes are never followed, and do not block an app that already
@@ -85,10 +86,12 @@ export const schemasFor = (group: TableGroup, base: string): string =>
   and (n.nspname = ${base} or (${isNoted(base)} and ${isTrusted(base)})) order by 1)`
 
 /**
- * Returns a SQL expression that lists the schemas whose Headrace tables have a comment saying that they belong to the
- * schema `base`. Its value is text, or null if there are none. Tables are included even if the role that owns them
- * lacks the privileges to be trusted. If no such role is trusted, the tables may still be this app's, because a REVOKE
- * may have removed the role's privileges.
+ * Returns a SQL expression that lists the schemas whose Headrace tables have a comment that assigns them to the schema
+ * `base`. Its value is text, or null if there are none.
+ *
+ * Normally such a comment is trusted only if the role that owns the table has certain privileges (see `isTrusted`).
+ * This list also includes tables with untrusted comments. If no comment is trusted, the tables may still be this app's,
+ * because a REVOKE may have removed the role's privileges.
  */
 export const notedFor = (group: TableGroup, base: string): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)} and ${isNoted(base)})`
@@ -131,8 +134,8 @@ export interface TableLocation {
   readonly schema: string
   readonly isMade: boolean
   /**
-   * `byPath` lists the schemas in which the search path finds Headrace's tables. `base` is the schema of the search
-   * path for which the tables were created. The tables themselves may be stored in another schema.
+   * `base` is the schema in the search path that Headrace's tables are assigned to. The tables themselves may be stored
+   * in another schema. `byPath` lists the schemas that store the tables that were found through the search path.
    */
   readonly byPath: readonly string[]
   readonly base: string | null

@@ -63,7 +63,10 @@ const ignore = (): void => {}
 interface PendingCall {
   readonly operation: string
   readonly deadline: number
-  /** True if the call uses the main client. False if it uses a subscriber, or the client of a single cluster node. */
+  /**
+   * True if the call uses the connection's main Redis client. False if it uses a pub/sub subscriber client, or the
+   * client of a single Redis Cluster node.
+   */
   readonly isMain: boolean
   readonly reject: (error: HeadraceError) => void
 }
@@ -202,7 +205,8 @@ export class RedisConnection {
     if (stream === undefined || stream.destroyed) return
     this.#isCorked = true
     stream.cork()
-    // This callback runs after the promise callbacks that are currently queued, so their calls join the same write.
+    // This callback runs after the promise callbacks that are currently queued, so the Redis calls that they make are sent in the
+    // same socket write.
     process.nextTick(() => {
       this.#isCorked = false
       stream.uncork()

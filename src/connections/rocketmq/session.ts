@@ -3,8 +3,8 @@
  * the client library. The library's producer and consumer are not used, because after a lost connection their timers
  * keep running even after `shutdown()`.
  *
- * Each reader and each writer has its own *session*. A session consists of a client name and a set of connections,
- * which are closed together with the session.
+ * Each object that reads from or writes to RocketMQ has its own *session*. A session consists of a client name and a
+ * set of connections, which are closed together with the session.
  */
 import { randomUUID } from 'node:crypto'
 import { isIP } from 'node:net'
@@ -50,7 +50,7 @@ export class Session {
   readonly #name = clientName()
   /** The connection to use for new calls, by proxy address. */
   readonly #connections = new Map<string, GrpcConnection>()
-  /** The time of the last failure, by proxy address. A call goes to the proxy whose last failure is the oldest. */
+  /** The time of the last failure, by RocketMQ proxy address. A call goes to the proxy whose last failure is the oldest. */
   readonly #failedAt = new Map<string, number>()
 
   constructor(url: RocketmqUrl, timeoutMs: number) {
@@ -81,7 +81,7 @@ export class Session {
   }
 
   /**
-   * Returns the queues of a topic, grouped by broker. Queries the proxies in turn until one responds. Throws
+   * Returns the queues of a topic, grouped by broker. Queries the RocketMQ proxies in turn until one responds. Throws
    * 'engine-refused' if the topic does not preserve message order.
    */
   async routes(topic: string, use: 'read' | 'write'): Promise<Route[]> {

@@ -31,8 +31,8 @@ const walCheckMs = 5
 
 export interface WriterOptions extends Omit<OpenOptions, 'readOnly'> {
   /**
-   * The lifetime of the component that owns the file. After it ends, no transaction can begin, and waiting callers are
-   * rejected with its closed error.
+   * The lifetime of the component that owns the file. After that component is closed, no transaction can begin, and
+   * waiting callers are rejected with an error that says that it is closed.
    */
   readonly lifetime?: Lifetime
   /** If true, the writer runs no automatic WAL checkpoints. The caller must call `checkpoint` itself. */

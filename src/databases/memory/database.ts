@@ -72,7 +72,8 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
   const runner: OperationRunner = {
     run: (operation) => {
       const running = baseRunner.run(operation)
-      // The caller may not await this call. A failure must not crash the process as an unhandled rejection, but it still fails the branch.
+      // The caller might not await this call. A failure must not crash the process as an unhandled rejection, but it still fails
+      // the branch.
       running.catch(() => undefined)
       return running
     },

@@ -244,7 +244,8 @@ export class MemoryParticipant implements Participant {
         try {
           await this.#call('prepare', gid, () => store.prepare(session))
         } finally {
-          // If the prepare did not complete, the server terminates the session, unless a delayed prepare is still in flight.
+          // If the branch was not prepared, end its session on the simulated server. Keep the session if a delayed prepare
+          // request is still on its way to that server.
           if (open() && !this.#lateSessions.has(session)) store.end(session)
         }
       },

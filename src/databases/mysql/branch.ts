@@ -203,13 +203,15 @@ export class MysqlBranch implements Branch {
         multiStatements,
         this.#finalOptions(),
       )
-      // If `abort` was called just as the response arrived, the abort has taken over the connection.
+      // If `abort` was called just as the response to XA PREPARE arrived, `abort` is now using the connection, so this call must
+      // not continue.
       this.#assertNotEnded()
     } catch (error) {
       this.#failure ??= error
       // If the response was lost, the branch may be prepared on the server, even if `abort` was called in the meantime.
       const { lost } = this.#connection
-      // Abort immediately, because an insert that fails on a duplicate key keeps a lock on the existing marker row.
+      // Abort the branch immediately. If the insert of its marker failed on a duplicate key, the branch still holds a lock on the
+      // existing marker row.
       await this.abort()
       // Do not await the rollback. The server may be unresponsive, and the other branches keep their row locks until this branch
       // has reported its failure.
@@ -237,7 +239,8 @@ export class MysqlBranch implements Branch {
       this.#failure ??= error
       const errorNumber = errnoOf(error)
       if (!this.#connection.lost && errorNumber !== null && notCommittedErrnos.has(errorNumber)) {
-        // Abort immediately, because an insert that fails on a duplicate key keeps a lock on the existing marker or decision row.
+        // Roll back the branch immediately. If the insert of its marker or decision failed on a duplicate key, the branch still
+        // holds a lock on the existing row.
         await this.abort()
         throw this.#mapDuplicateKey(error)
       }

@@ -16,7 +16,10 @@ import type { Layout } from './system-tables/table-name-layouts.ts'
 import { markerInsert, markerRead, xidOf } from './system-tables/statements.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
 
-/** The gid of a dummy marker row. The row exists only so that recovery can run an insert that changes nothing. */
+/**
+ * The global transaction id (gid) of a dummy marker row. Recovering a branch requires a write that changes nothing, so
+ * recovery runs INSERT IGNORE for this existing row.
+ */
 const placeholderGid = 'headrace_known'
 /**
  * The idle timeout of the recovery session, in seconds. The server terminates the session if the client is paused or

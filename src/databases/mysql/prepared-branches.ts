@@ -165,7 +165,8 @@ export class PreparedBranches {
     } catch (error) {
       const errorNumber = errnoOf(error)
       if (errorNumber === errno.xaRolledBack) return false
-      // On MySQL, a commit or rollback of a prepared branch waits for a running backup, and can time out. That also applies to this retry.
+      // On MySQL, a commit or rollback of a prepared branch waits for a running backup, and can time out. The XA statement above
+      // can time out for the same reason.
       if (errorNumber === errno.lockWaitTimeout) throw this.#busyError(gid, 'the server has locked its tables, for example for a backup')
       if (errorNumber !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
@@ -254,8 +255,7 @@ export class PreparedBranches {
   /** Returns true if the branch's marker row has been written but not committed. */
   async #hasUncommittedMarker(connection: Connection, gid: string): Promise<boolean> {
     if ((await this.#findMarkerWriter(connection, gid)) === null || (await this.#readMarker(connection, gid)) !== null) return false
-    // Query the session that wrote the branch's marker a second time, because the marker may have been committed and deleted
-    // between the two reads above.
+    // Check again that the branch's marker row exists, because the marker may have been committed and deleted between the two reads above.
     return (await this.#findMarkerWriter(connection, gid)) !== null
   }
 

@@ -210,7 +210,10 @@ export class PostgresBranch implements Branch {
     }
   }
 
-  /** Like `query`, but for statements whose results are not needed. The statements are sent with the next message. */
+  /**
+   * Like `query`, but for statements whose results are not needed. The statements are sent with the next round trip to
+   * the database server.
+   */
   deferStatements(parts: readonly PipelineStatement[]): void {
     this.#preamble = [
       ...this.#preamble,
@@ -219,8 +222,8 @@ export class PostgresBranch implements Branch {
   }
 
   /**
-   * Sends the statements that the function `calls` starts to the server as one pipelined message. If `withCommit` is
-   * true, they are sent together with the COMMIT. See `Batch.together`.
+   * Runs the function `calls`, and sends all statements that it starts as one pipelined message. If `withCommit` is
+   * true, the statements are sent together with the COMMIT. See `Batch.together`.
    */
   pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     const message = new PipelinedCalls()
@@ -419,7 +422,7 @@ export class PostgresBranch implements Branch {
 
   /**
    * Sends statements in the order of the calls. Waits for the previous response only if the driver does not support
-   * pipelining. Any failure is a vote to abort.
+   * pipelining. If any statement fails, the branch votes to abort the transaction.
    */
   #send(writes: boolean, buildStatement: () => Promise<Statement>, table?: string, before?: readonly string[]): Promise<Row[] | number> {
     if (this.#state !== 'open') return Promise.reject(this.#closedError())

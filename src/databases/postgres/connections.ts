@@ -38,8 +38,8 @@ export class Connections {
   }
 
   /**
-   * Acquires a connection from the pool. `signal` cancels the wait. Rejects if the server is a standby, because a
-   * standby may return stale data.
+   * Acquires a connection from the pool. `signal` cancels the wait. Rejects if the PostgreSQL server is a replica,
+   * because a replica may return stale data.
    */
   acquire(signal?: AbortSignal): Promise<PostgresConnection> {
     return withAbort(this.#acquireFromPrimary(), signal, () => this.#throwAborted(signal), release)

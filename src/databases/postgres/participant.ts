@@ -1,8 +1,8 @@
 /**
  * Lets a PostgreSQL database take part in transactions across several databases, using PREPARE TRANSACTION.
  *
- * `branch.ts` runs transactions, `query-reader.ts` runs reads, and `prepared-branches.ts` commits or rolls back prepared
- * branches. This file handles the commit decisions and the owners' epochs.
+ * `branch.ts` runs transactions, `query-reader.ts` runs reads, and `prepared-branches.ts` commits or rolls back
+ * prepared branches. This file handles the commit decisions, and the epochs that fence off previous owners.
  *
  * https://www.postgresql.org/docs/current/sql-prepare-transaction.html
  */
@@ -147,8 +147,8 @@ export class PostgresParticipant implements Participant {
     }
     const { isolation, idleTimeoutMs, lockTimeoutMs } = this.#options
     const isShared = !this.#branches.pool.isOwn || connection.serverInfo.pooled
-    // Transaction management calls such as COMMIT PREPARED use the same connections, so a session-level timeout must be long
-    // enough for those calls.
+    // Set the statement timeout for the whole session only if it is also long enough for calls such as COMMIT PREPARED, which use
+    // the same connections.
     const setsSessionTimeouts = !isShared && start.statementTimeoutMs >= Math.max(sessionTimeoutMsMin, 2 * lockTimeoutMs)
     return PostgresBranch.begin({
       name: this.name,

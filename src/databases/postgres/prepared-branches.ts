@@ -60,9 +60,9 @@ export interface PreparedHost {
 export class PreparedBranches {
   readonly #host: PreparedHost
   /**
-   * The gids of the branches that this participant has prepared. These branches cannot belong to another copy of
-   * Headrace's tables on the same server. So they are committed or rolled back without that check, which saves one
-   * round trip per transaction.
+   * The gids of the branches that this participant has prepared. Before a branch is committed or rolled back, a query
+   * normally checks that it does not belong to another copy of Headrace's tables on the same server. These branches
+   * need no such check, which saves one round trip per transaction.
    */
   readonly #preparedHere = new Set<string>()
 

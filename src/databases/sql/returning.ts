@@ -28,8 +28,8 @@ export function inInputOrder(returnedRows: readonly Row[], count: number, table:
 }
 
 /**
- * Throws 'sql-failed' if no row was returned for one of the input `positions`. An engine must call this function at a
- * point where an error also fails the transaction.
+ * Throws 'sql-failed' if the database returned no row for one of the input rows. `positions` are the numbers of those
+ * input rows. An engine must call this function at a point where an error also fails the transaction.
  */
 export function assertAllReturned(returnedRows: readonly Row[], positions: readonly number[], table: string): void {
   const found = new Set(returnedRows.flatMap((row) => String(row[positionsColumn]).split(',').map(Number)))

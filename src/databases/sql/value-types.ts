@@ -108,7 +108,10 @@ export const double = passThroughType(
 )
 export const oneOf = (labels: readonly string[]): ValueType => passThroughType((value) => labels.includes(value as string))
 
-/** Wraps a column type so that `convert` is applied to each value first, for an engine that converts some values before sending them. */
+/**
+ * Wraps a column type so that `convert` is applied to each value first. Use it if some values, such as booleans, are
+ * converted before they are sent to the database.
+ */
 export const withConversion = (type: ValueType, convert: (value: NonNull) => NonNull): ValueType => ({
   ...type,
   store: (value) => type.store(convert(value)),

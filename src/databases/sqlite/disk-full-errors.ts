@@ -27,8 +27,8 @@ export function canGrow(database: DatabaseSyncInstance): boolean {
 }
 
 /**
- * Converts SQLITE_FULL into an error that fails only one statement. The new error has no `cause`, because an error with
- * a 'disk-full' cause would be treated as a full disk.
+ * Converts an SQLITE_FULL that occurred although the database file can still grow. The new error fails only one
+ * statement. It has no `cause`, because an error with a 'disk-full' cause would be treated as a full disk.
  */
 export const asStatementFailure = ({ message, details = {} }: HeadraceError): HeadraceError =>
   new HeadraceError(

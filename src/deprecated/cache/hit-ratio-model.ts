@@ -30,7 +30,10 @@ export interface Workload {
   /** The Zipf exponent: key i has a weight of 1 / i^exponent. 0 is a uniform distribution, and 0.99 is typical. */
   readonly exponent: number
   readonly requestsPerSecond: number
-  /** How many times per second a write invalidates a key's cached value, averaged over all requests. Default: 0. */
+  /**
+   * How many times per second writes invalidate the cached value of one key. This is an average over the keys of all
+   * requests. Default: 0.
+   */
   readonly invalidationsPerSecond?: number | undefined
 }
 
@@ -162,7 +165,7 @@ function chain(
     const toGhost = Math.exp(-inSmall)
     const fromGhost = -Math.expm1(-probability * ghostTime)
     const mainStay = mainLaps(probability * mainTime) * mainTime
-    // A key's cycle through the S3-FIFO queues begins when the key is requested while it is not cached, and enters the small queue.
+    // A key's cycle through the S3-FIFO queues begins with a cache miss, which puts the key into the small queue.
     const toMain = 1 - toGhost + toGhost * fromGhost
     const ghostStay = toGhost * (fromGhost / probability)
     const round = 1 / probability + smallTime + ghostStay + toMain * mainStay
@@ -194,8 +197,9 @@ function mainLaps(hits: number): number {
     [-none, 1 - one, -(1 - none - one)],
     [0, -none, 1 - (1 - none)],
   ] as const
-  // Solve the linear system with Cramer's rule for laps(0), the expected number of passes through the main queue for a key whose
-  // hit counter is 0. The right-hand side of each equation is 1.
+  // Solve the linear system with Cramer's rule. The result, laps(0), is the expected number of passes that a cache key makes
+  // through the main queue of the S3-FIFO eviction policy, starting with a hit counter of 0. The right-hand side of each equation
+  // is 1.
   const [[a00, a01, a02], [a10, a11, a12], [a20, a21, a22]] = a
   const determinant = a00 * (a11 * a22 - a12 * a21) - a01 * (a10 * a22 - a12 * a20) + a02 * (a10 * a21 - a11 * a20)
   const first = a11 * a22 - a12 * a21 - a01 * (a22 - a12) + a02 * (a21 - a11)

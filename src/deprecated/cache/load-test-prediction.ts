@@ -1,6 +1,6 @@
 /**
- * Adapts the deprecated arguments to the current model that predicts the cache hits of a load run. The eviction policy
- * of the `CachePlan` determines how much of the time each key stays in the cache.
+ * Converts the deprecated arguments into the input of the current model, which predicts the cache hits of a load test.
+ * The eviction policy of the `CachePlan` determines how much of the time each key stays in the cache.
  */
 import * as models from '../../models/cache-hit-ratio.ts'
 import { type CachePlan, checkRange, residencyOf, type Rank } from './hit-ratio-model.ts'
@@ -25,7 +25,7 @@ export interface CacheRunPrediction extends models.CachePrediction {}
 const groupGrowth = 1.02
 
 /**
- * Predicts the hit ratio of a cache during a load run. Throws 'option-invalid' if an argument is out of range.
+ * Predicts the hit ratio of a cache during a load test. Throws 'option-invalid' if an argument is out of range.
  * @deprecated Use `headrace load --query`, which prints the prediction next to the measurement, or measure with
  * `cache.stats()`.
  */

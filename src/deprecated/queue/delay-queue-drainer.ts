@@ -27,9 +27,9 @@ export class Companion {
   }
 
   /**
-   * Starts forwarding the topic's messages from the companion (a deprecated second queue for delayed messages), unless
-   * forwarding is already running. Waits for the previous call of this method and then checks again, because the topic
-   * may not have existed during that call.
+   * Starts forwarding the topic's messages from the deprecated second queue for delayed messages to the main queue,
+   * unless forwarding is already running. If an earlier call is still trying to start forwarding, waits for it. Tries
+   * again if that call started nothing, because the topic may have been created since.
    */
   async relay(topic: string): Promise<void> {
     const previous = this.#relays.get(topic)?.catch(() => false) ?? Promise.resolve(false)

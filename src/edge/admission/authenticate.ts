@@ -50,7 +50,8 @@ export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge
       const request = rawRequest as AuthenticatedRequest
       edge.requests += 1
       mustDefer ??= isWrapped || hasLateHooks(request)
-      // Also defer authentication if other code is already reading the body. Otherwise the body's data would be lost while this hook waits.
+      // If other code is already reading the request body, also defer authentication until the body has been read. Otherwise the
+      // body's data would be lost while this hook waits for the authentication.
       if (mustDefer || request.raw.readableFlowing === true) return done()
       const sender = identifySender(edge, request)
       if (!(sender instanceof Promise)) {
@@ -81,8 +82,8 @@ function recoverBufferedBody(raw: IncomingMessage): Readable | undefined {
 function identifySender(edge: Edge, request: NamedRequest): Sender | Promise<Sender> {
   const { name } = request.params
   const sender = edge.identities.identify(request)
-  // Refuse only malformed names here. Only the owner knows whether a well-formed name exists, because the owner may run a newer
-  // version of the app.
+  // Refuse only malformed command names here. Only the owner knows whether a command with a well-formed name exists, because the
+  // owner may run a newer version of the app.
   return isName(name)
     ? sender
     : Promise.resolve(sender).then(async (knownSender) => edge.checkCommand(name, knownSender).then(() => knownSender))

@@ -30,9 +30,9 @@ const creditPerAccepted = 1.2
  */
 const creditPerMs = 0.02
 /**
- * The initial throttling credit (how many commands the edge may still forward) that all tenants of a command name share
- * after the owner's first refusal. It is high enough that a heavy tenant is throttled by its own credit before the
- * other tenants are affected.
+ * The initial throttling credit (how many commands the edge may still forward) for a command name, after the owner
+ * first refuses such a command. All tenants share this credit, and each tenant also has its own. The value is high
+ * enough that a busy tenant runs out of its own credit before the other tenants are affected.
  */
 const initialCommandCredit = 100
 /**
@@ -47,8 +47,8 @@ const creditBeforeFlood = 100
  */
 const creditMax = 1_000
 /**
- * The maximum number of throttling credit balances (one for each group of similar commands). Above this limit, the
- * oldest balance is deleted.
+ * The maximum number of throttling credit balances. Each balance says how many more commands the edge may forward for
+ * one command name, in total or for one tenant. Above this limit, the oldest balance is deleted.
  */
 const entriesMax = 10_000
 

@@ -16,9 +16,9 @@
  * wait at the owner for capacity. For back-pressure, reading pauses while too many lines or bytes are in flight, and
  * while the client does not read the response.
  *
- * The server ends a request early if the request is too large or too slow, if the node stops, or if another tenant gets
- * the request's slot. The response then ends with a problem document for the first line that was not accepted. No later
- * line was accepted, and all earlier lines have their responses.
+ * The server ends a request early if the request is too large or too slow, or if the node stops. If too many requests
+ * are open, it may also end one to make room for another tenant. The response then ends with a problem document for the
+ * first line that was not accepted. No later line was accepted, and all earlier lines have their responses.
  *
  * If the client disconnects, the accepted lines are processed as if the client had not asked to wait for their
  * outcomes.
@@ -60,8 +60,8 @@ const writeBytes = 64 * 1024
  * 'streams-full', 'overloaded', 'body-too-large' or 'body-not-json'.
  */
 export async function startBulkResponse(edge: Edge, body: BulkBody, reply: Reply, request: BulkRequest): Promise<Readable> {
-  // The edge may have drained its open streams while this request was waiting for the app. A stream that is opened after that
-  // would never be drained.
+  // The edge may have begun to shut down while this request was waiting for the app. It has then already told its open bulk
+  // responses to finish, and a response that starts later would never be told.
   edge.refuseWhenDraining()
   const { headers } = reply.request.raw
   if (Number(headers['content-length']) > edge.limits.bulkBytesMax) {
@@ -148,8 +148,8 @@ class BulkResponse extends Readable {
   /** Wakes the loop that reads the body, which waits either for more bytes or for in-flight capacity. */
   readonly #wakeup = new Wakeup()
   /**
-   * The format detector, until the first line is accepted, and null after that. If the body turns out not to be NDJSON,
-   * this field holds the error while the rest of the body is read and discarded.
+   * Checks whether the request body is NDJSON. Null once the first line has been accepted. If the body is not NDJSON,
+   * this field holds the resulting error instead, while the rest of the body is read and discarded.
    */
   #formatCheck: FormatDetector | HeadraceError | null = new FormatDetector('The body')
   #hasRefusedLine = false
@@ -209,8 +209,9 @@ class BulkResponse extends Readable {
   }
 
   /**
-   * Stops waiting for the outcome of one line (command) of a bulk request, after the client has disconnected. No timer
-   * is left to end the wait, and the owner counts the line as a waiting caller until the wait has ended.
+   * Stops waiting for the outcome of one line (command) of a bulk request, after the client has disconnected. The wait
+   * must be ended here, because the request's timer has stopped. Otherwise the owner would keep counting the line as a
+   * waiting caller.
    */
   #abandon(line: Line): void {
     line.isAbandoned = true

@@ -34,8 +34,9 @@ export interface ConnectionHandler {
   timeOutUnused(socket: Socket): void
   /**
    * Passes the chunk and all later data of the connection to Node's HTTP server. `needsPlaceholder` is true if the fast
-   * path has already accepted a request on this connection. Node then first reads a dummy request as a placeholder, and
-   * its response object is passed to the connection's `setPlaceholder`.
+   * path, which bypasses that server, has already accepted a request on this connection. Node then first reads a dummy
+   * request, whose response object stands for the fast path's response in Node's queue of responses. That object is
+   * passed to the connection's `setPlaceholder`.
    */
   handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void
 }
@@ -44,8 +45,9 @@ type State = 'new' | 'busy' | 'resting'
 
 const ignore = (): void => {}
 /**
- * Finishes a placeholder, which stands for a fast-path response in Node's queue of responses. Nothing is written to a
- * placeholder. Its 'finish' event makes Node proceed to the next queued response.
+ * Finishes a placeholder in the response queue of Node's HTTP server. The placeholder stands for a response that
+ * Headrace writes itself, bypassing that server, so nothing is written to the placeholder. Its 'finish' event makes
+ * Node proceed to the next queued response.
  */
 const finish = (placeholder: ServerResponse): void => void placeholder.emit('finish')
 
@@ -59,8 +61,9 @@ export class FastPathConnection {
    */
   #placeholder: ServerResponse | null = null
   /**
-   * How long the connection had been inactive when its inactivity timer was last set. Each connection state has its own
-   * timeout, and the value is 0 while the timer is set to the shortest of them.
+   * How long the connection had already been inactive when its inactivity timer was last set, in milliseconds. Normally
+   * this is 0, and the timer is set to the shortest timeout of any connection state. If the timer fires and the current
+   * state allows more time, this value grows and the timer is set again.
    */
   #inactiveMs = 0
 
@@ -89,8 +92,9 @@ export class FastPathConnection {
       return
     }
     this.#state = 'resting'
-    // A placeholder response reserves the position of this fast-path response in the response queue of Node's HTTP server. Finish
-    // the placeholder as Node finishes its own responses: on the next tick, and only if the connection is still writable.
+    // This response was written directly to the socket, bypassing Node's HTTP server. A placeholder response may be holding its
+    // position in that server's response queue. Finish the placeholder as Node finishes its own responses: on the next tick, and
+    // only if the connection is still writable.
     if (this.#placeholder !== null && this.socket.writable) process.nextTick(finish, this.#placeholder)
   }
 

@@ -113,9 +113,9 @@ export class FastPath implements ConnectionHandler {
   handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void {
     const { socket } = connection
     this.#connections.delete(connection)
-    // Node's HTTP parser reads directly from the socket's handle and bypasses the stream. So the stream must already have
-    // requested more data, and must not be paused and resumed. Otherwise the stream could later restart reading after the parser
-    // has stopped it.
+    // Node's HTTP parser reads directly from the socket's handle, and bypasses the socket's stream. The stream must not restart
+    // the reading later, after the parser has stopped it. To prevent that, make the stream request more data now, and do not
+    // pause and resume it.
     socket.read(0)
     this.#nodeListener(socket)
     this.#handingOver = needsPlaceholder ? connection : null
@@ -126,8 +126,9 @@ export class FastPath implements ConnectionHandler {
   #onExpectation(response: ServerResponse): void {
     const connection = this.#handingOver
     this.#handingOver = null
-    // This `Expect` header comes from a real client, not from the fast path's internal placeholder request. Respond with 417, as
-    // Node does when 'checkExpectation' has no listener.
+    // If no connection is being handed over to Node's HTTP server, this `Expect` header comes from a real client, not from the
+    // placeholder request that Headrace sends during a handover. Respond with 417, as Node does when 'checkExpectation' has no
+    // listener.
     if (connection === null) response.writeHead(417).end()
     else connection.setPlaceholder(response)
   }

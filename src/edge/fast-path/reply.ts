@@ -1,4 +1,7 @@
-/** A reply on the fast path. It writes the same bytes as Fastify and Node would, joined into one string. */
+/**
+ * A reply on the fast path, which serves simple HTTP requests without Node's HTTP server. It writes the same bytes as
+ * Fastify and Node would, joined into one string.
+ */
 import { STATUS_CODES } from 'node:http'
 import { Readable } from 'node:stream'
 import type { Reply, Request } from '../routes/request-reply-types.ts'

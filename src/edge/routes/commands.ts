@@ -40,7 +40,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   refuseNamedTenant(headers['headrace-tenant'], edge.link)
   const { body } = request
   if (body instanceof BulkBody) {
-    // Check the command before reading the lines. One error response is better than the same error for every line.
+    // Check the command before reading the lines of the bulk request. One error response is better than the same error for every line.
     edge
       .checkCommand(command, sender)
       .then(() => startBulkResponse(edge, body, reply, { command, sender, preference }))
@@ -90,9 +90,9 @@ class CommandResponder implements Caller {
   }
 
   /**
-   * `endsAt` is the deadline of the wait for the outcome, on the monotonic clock. This method periodically checks
-   * whether the client is still connected. `endsAt` is undefined until the first such check, because the clock is not
-   * read before then.
+   * Waits for the outcome, and periodically checks whether the client is still connected. `endsAt` is the deadline of
+   * the wait, on the monotonic clock. It is undefined until the first check, so that a short wait does not have to read
+   * the clock.
    */
   #waitFor(handle: Taken, leftMs: number, endsAt?: number): void {
     this.#timer = setTimeout(

@@ -3,7 +3,7 @@
  *
  *   open ── comment every heartbeatMs ──> event `outcome` with the stored outcome as data ──> end
  *                                     └─> event `pending` after eventStreamMsMax, when the node stops,
- *                                         or when the stream loses its slot to another tenant ──> end
+ *                                         or to make room for another tenant's stream ──> end
  *
  * A browser automatically reconnects when a stream ends. If its Last-Event-ID is `outcome`, the browser already has the
  * outcome, and a 204 response stops it from reconnecting. Any other Last-Event-ID is ignored. A browser never

@@ -33,8 +33,9 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
     // this app. If that SQLite file is missing, the import of the journal reports it.
     if (wroteOurFile || files.some(({ name, path }) => known.get(name) === basename(path))) return true
     const claimed = await serversBelongTo(journal.identity, options)
-    // If no database server records which app it belongs to, check whether the journal of version 0.1.0 contains this app's
-    // command names. An app that has no databases, or has moved to new servers, leaves no other evidence.
+    // Decide whether the journal (the state file of version 0.1.0) belongs to this app. If no database server records which app
+    // uses it, check whether the journal contains this app's command names. An app that has no databases, or has moved to new
+    // servers, leaves no other evidence.
     if (claimed ?? (known.size === 0 && !isMarked && journal.hasAnyOf(commands))) return true
     warn(options, `${journal.file.path} is left alone (${journal.contents}): no database of this app belongs to it.`)
     return false

@@ -50,8 +50,8 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
     refuseOtherQueue(journal.file.path, journal.queue, options.queue)
     refuseIfFull(journalImport)
     const decisions = await journalImport.finishServers()
-    // After an error, check whether the import is committed anyway. The response to the commit may have been lost, or the commit
-    // of an earlier, killed start may have completed.
+    // After an error, check whether the import is committed anyway. The response to the commit may have been lost. Or an earlier
+    // process may have been killed during the import, and its commit may have completed since.
     await write(journalImport, participant, decisions).catch(async (error: unknown) => {
       journalImport.refuseIfStopped()
       if ((await withRetry(readIdentity)) !== journal.identity) throw error

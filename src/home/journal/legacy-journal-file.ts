@@ -23,7 +23,7 @@ import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 const formats = { open: 2, closed: 3, taken: 4 } as const
 export type JournalState = keyof typeof formats
 
-/** The maximum numbers of rows and characters in one page. The import reads and writes a page at a time. */
+/** The maximum numbers of rows and characters in one page. The state file of version 0.1.0 is imported into home one page at a time. */
 const pageRowsMax = 2_048
 const pageCharactersMax = 4 * 1024 ** 2
 /** The number of recent outcomes that are examined to decide which app a journal (the state file of version 0.1.0) belongs to. */
@@ -45,7 +45,10 @@ const isParked = `(parked = 1 or exists (
 
 export class Journal {
   readonly file: AppFile
-  /** The journal's unique id. Database servers identify the app by this id, so home keeps it after the import. */
+  /**
+   * The unique id of the journal (the state file of version 0.1.0). Database servers identify the app by this id, so
+   * home keeps it after the journal is imported.
+   */
   readonly identity: string
   readonly epoch: number
   /** The highest command position that has been assigned. */
@@ -219,8 +222,8 @@ export class Journal {
 
   /**
    * The commit decisions that the journal of version 0.1.0 stores for transactions on database servers. This decision
-   * log has the name that the transactions' global ids (gids) contain. Adding or deleting a decision requires the
-   * journal's file to be open for writing.
+   * log is named 'journal', because the global ids (gids) of those transactions refer to it by that name. Adding or
+   * deleting a decision requires the journal's file to be open for writing.
    */
   get decisions(): DecisionLog {
     const table = new DecisionTable(this.file, 'decision')
@@ -243,7 +246,10 @@ export class Journal {
     this.file.close()
   }
 
-  /** Runs `action` in a synchronous write transaction, because recovery makes several calls concurrently. */
+  /**
+   * Runs `action` in a write transaction. The transaction is synchronous, so that the concurrent calls that recovery
+   * makes cannot interleave.
+   */
   async #write<T>(action: () => T): Promise<T> {
     return this.file.writeSync(action)
   }

@@ -16,13 +16,15 @@ import { fsyncPath } from '../sqlite/backup/atomic-replace.ts'
 import type { Journal } from './legacy-journal-file.ts'
 
 /**
- * Applies the missing redo to each file. Writes nothing unless all files are consistent with the journal. Afterwards
- * the files are synced to disk and open for writing. Throws 'data-diverged' or 'data-corrupt'.
+ * Applies the missing redo from the journal (the state file of version 0.1.0) to each SQLite file. Writes nothing
+ * unless all files are consistent with the journal. Afterwards the files are synced to disk and open for writing.
+ * Throws 'data-diverged' or 'data-corrupt'.
  */
 export async function redoFiles(journal: Journal, files: readonly AppFile[]): Promise<void> {
   refuseOmittedFiles(journal, files)
   const pending = files.map((file) => ({ file, redo: missingRedo(journal, file) }))
-  // Sync the journal first. A killed node may have left commits that are only in the operating system's page cache.
+  // Sync the journal (the state file of version 0.1.0) to disk first. A killed node may have left commits that are only in the
+  // operating system's page cache.
   syncLog(journal.file)
   for (const { file, redo } of pending) {
     await file.open()

@@ -160,8 +160,8 @@ export const leave = (name: string, incarnation: string): PipelineStatement =>
   query('delete from headrace.headrace_node where name = $1 and life = $2 returning 1', name, incarnation)
 
 /**
- * The name under which an owner opens home includes a list of the database servers on which the most recent takeovers
- * of home happened. This is the maximum length of that list.
+ * A new owner records a unique name for itself in home. That name lists the database servers that hosted home during
+ * the most recent takeovers. This is the maximum number of servers in the list.
  */
 const takeoversMax = 4
 

@@ -94,8 +94,8 @@ export async function sharePostgresHome(
 }
 
 /**
- * Records that a result of `invalidatedSince` told the query cache to clear itself. The cleared cache holds no data
- * from the batches up to number `upTo` of the home that the field `of` refers to.
+ * Records that the query cache was told to clear itself, by a result of `invalidatedSince`. The cleared cache holds no
+ * data from batch number `upTo` or earlier batches. The field `of` is the home that committed those batches.
  */
 interface CacheFlush {
   readonly by: ObservedBatch
@@ -234,17 +234,17 @@ class PostgresCluster implements SharedHome {
   }
 
   async invalidatedSince(since: ObservedBatch | null): Promise<Invalidations> {
-    // An earlier call may have told the caller to clear its cache. If `since` is the batch that this earlier call returned, the
-    // caller has cleared the cache.
+    // An earlier call may have returned a batch number together with a request to clear the cache. If the caller now passes that
+    // batch as `since`, the caller has cleared its cache.
     if (since !== null && since === this.#pendingFlush?.by) this.#completedFlush = this.#pendingFlush
     const home = this.#home
     const last = home?.batch ?? 0
     const known = home === this.#completedFlush?.of && last === this.#completedFlush.upTo ? 0 : last
     const invalidations = sql.invalidationsIn(await this.#query(sql.invalidatedSince(since?.batch ?? 0)), since)
     if (invalidations.seen.batch >= known) return invalidations
-    // Home has lost batches that this node committed as the owner. The cache may contain data from these batches even though they
-    // are newer than `since`, the last batch whose invalidations the caller has seen. The affected keys are unknown, so clear the
-    // whole cache.
+    // Home has lost batches that this node committed as the owner. The cache may contain data from these batches. That is
+    // possible even if the caller has seen the invalidations only up to an earlier batch (`since`). The affected keys are
+    // unknown, so clear the whole cache.
     this.#pendingFlush = { by: invalidations.seen, of: home, upTo: last }
     return { ...invalidations, keys: null }
   }

@@ -28,11 +28,12 @@ import * as sql from './outcome-statements.ts'
 import type { RunQuery, PostgresOutcomes } from './outcomes.ts'
 import { outcomeCountOf, withTruncated, expiredTable, rotateIfDue, type TableRotation, withSpent } from './table-rotation.ts'
 
-/** The number of dead letters that are read in one query, and whose outcomes are copied in one commit. */
+/** The number of dead letters that are read in one query. Their outcomes are copied out of an expired outcome table in one commit. */
 const deadLettersPerStep = 500
 /**
- * If another session's lock prevents truncating an expired outcome table, the problem is still reported for this long
- * after the last attempt, in milliseconds. A command queue in front of the app may pause the attempts.
+ * Another session's lock can prevent truncating an expired outcome table. That problem is reported for this many
+ * milliseconds after the last attempt to truncate. The report expires because the attempts may pause if the app has a
+ * command queue.
  */
 const blockedMsMax = 10_000
 const truncateMsMax = 120_000
@@ -111,8 +112,9 @@ export class OutcomeExpiry {
   }
 
   /**
-   * Copies the outcomes of dead letters out of an expired table. There may be very many dead letters, so they are read
-   * concurrently with batches. A dead letter that is created in the meantime has its outcome in a newer table.
+   * Copies the outcomes of dead letters from an expired outcome table to the current one. There may be very many dead
+   * letters, so they are read concurrently with batches. A dead letter that is created in the meantime has its outcome
+   * in a newer table.
    */
   async #copyDeadLetterOutcomes(table: number): Promise<void> {
     const { writer, outcomes, read, write } = this.#dependencies
@@ -209,8 +211,8 @@ export class OutcomeExpiry {
     if (!HeadraceError.is(failure)) throw failure
     if (lockErrorCodes.has(failure.code)) return false
     if (failure.details?.['sqlState'] !== '22012') throw timeoutAsUnavailable(failure)
-    // The state of the outcome tables in home differs from this owner's copy. Run an empty commit, so that the commit's check
-    // that this node still owns home throws the specific reason.
+    // The state of the outcome tables in home differs from this owner's in-memory copy. Run an empty commit to find out why. The
+    // commit checks that this node still owns home, and throws a specific error if it does not.
     await write(() => writer.row.rotation)
     throw new HeadraceError('engine-unavailable', failure.message, { cause: failure })
   }

@@ -42,7 +42,7 @@ const longReadMsMax = 60_000
 const longReadProbeMs = 1_000
 /** The maximum time to wait for a commit that may still be in progress, in milliseconds. After that, the commit's session is terminated. */
 const lockTimeoutMs = 2_000
-/** The error codes that indicate that home's row stayed locked for longer than the timeout. */
+/** The error codes that indicate that the row with home's state, which every commit updates, stayed locked for longer than the timeout. */
 const lockedCodes: ReadonlySet<string> = new Set(['sql-busy', 'engine-timeout'])
 /** The name of home's transactions in error messages. */
 const gid = 'home'
@@ -148,7 +148,8 @@ export class FencedWriter {
   async #isCommitted(batch: number, error: HeadraceError): Promise<boolean> {
     const { participant } = this.#dependencies
     const unknown = error.code === 'transaction-unknown'
-    // SQLSTATE 22012 is a division by zero. It comes either from the fence refusing the commit, or from the app's own SQL.
+    // SQLSTATE 22012 is a division by zero. Either the fence has deliberately divided by zero to refuse the commit, or the error
+    // comes from the app's own SQL.
     const refused = error.details?.['sqlState'] === '22012'
     if (!unknown && !refused && error.code !== 'engine-unavailable') return false
     const startedAt = performance.now()

@@ -212,7 +212,10 @@ export class PostgresHome implements Home {
     }
   }
 
-  /** Sends the first message of a batch, which looks up the batch's ids. Sends more messages if the lookups do not fit into one message. */
+  /**
+   * Sends a batch's first request to PostgreSQL, which looks up the batch's command ids. Sends more requests if the
+   * lookups do not fit into one.
+   */
   async #lookUp(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
     const { row, counts } = this.#writer
     const pendingParts = [
@@ -407,7 +410,7 @@ export class PostgresHome implements Home {
 
   async #leave(successor: string | undefined): Promise<void> {
     await this.#batch?.abort()
-    // This commit waits for any write that is in progress, because the callers of that write must receive its result.
+    // The commit that releases home waits for any write that is in progress, because the callers of that write must receive its result.
     await this.#commit(async (changes) => {
       if (successor !== undefined) changes.add(sql.setSuccessor(successor))
       crashPoint('leave.before-commit')

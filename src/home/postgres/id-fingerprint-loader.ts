@@ -1,7 +1,8 @@
 /**
- * Loads the fingerprints (short hashes) of the command ids in one segment of an outcome table, while a new owner is
- * already applying batches. Reads the fingerprints that were saved for the segment (saved-id-fingerprints.ts) if they exist, and the
- * table's index otherwise. Failed reads are retried indefinitely.
+ * Loads the fingerprints (short hashes) of the command ids in one segment (a group of consecutive outcomes) of an
+ * outcome table. A new owner does this while it is already applying batches. Reads the fingerprints that were saved for
+ * the segment (saved-id-fingerprints.ts) if they exist, and the table's index otherwise. Failed reads are retried
+ * indefinitely.
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'

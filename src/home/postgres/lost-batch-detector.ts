@@ -68,8 +68,9 @@ export class LostBatchDetector {
     const all = takeoversOf(ownership)
     const knownIndex = all.findIndex((each) => each.server === known.takenOn)
     const later = knownIndex >= 0 ? all.slice(0, knownIndex) : all.filter((each) => each.server === server)
-    // Ignore a takeover of home if it happened on a database server that this node has already seen. Such a takeover may be older
-    // than the last batch that this node knows about.
+    // Each new owner records home's last batch number when it takes over. Ignore a number that was recorded on a database server
+    // that this node has already seen. That takeover may be older than the last batch that this node knows about, so a low number
+    // proves no loss.
     const since = later.filter((each) => each.server !== known.server && each.server !== this.#previousServer)
     return Math.min(batch, ...since.map((each) => each.batch))
   }

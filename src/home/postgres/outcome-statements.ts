@@ -88,9 +88,9 @@ export type OnFingerprint = (high: number, low: number) => void
 const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 
 /**
- * Reads the next page of keys (locators) from the database index of an outcome table, without reading the table itself.
- * The keys are returned as a hex string with 8 bytes per key. Also returns the owner of home, as recorded on the same
- * server.
+ * Reads the next page of locators from the database index of an outcome table, without reading the table itself. A
+ * locator is the number by which an outcome row is found. The locators are returned as a hex string with 8 bytes each.
+ * Also returns the owner of home, as recorded on the same server.
  */
 export const locatorsAfter = (table: number, after: number, limit: number): PipelineStatement =>
   uncachedQuery(
@@ -101,9 +101,9 @@ from (select locator from ${tableName(table)} where locator > $1 order by locato
   )
 
 /**
- * Decodes the locators (a table segment's number plus an id's fingerprint) that `locatorsAfter` returned, and passes
- * the fingerprints in `segment` to `onFingerprint`. Other locators are skipped, because the last result may extend into
- * the next segment.
+ * Decodes the locators that `locatorsAfter` returned. A locator is the number of a segment (section) of an outcome
+ * table, followed by the fingerprint (short hash) of a command id. Passes the fingerprints that belong to `segment` to
+ * `onFingerprint`. Other locators are skipped, because the last query result may extend into the next segment.
  */
 export function decodeLocators(hex: string, segment: number, onFingerprint: OnFingerprint): void {
   const view = viewOf(Buffer.from(hex, 'hex'))

@@ -1,12 +1,13 @@
 /**
  * Looks up and writes the outcomes of a home in PostgreSQL.
  *
- * The in-memory fingerprint index (`../fingerprint-index.ts`) shows which segment of an outcome table may contain an
- * id, so a new id needs no query. Each segment is one *place* in that index. A new owner loads the fingerprints in the
- * background (id-fingerprint-loader.ts). Until an existing segment is loaded, every lookup also queries that segment.
+ * Each outcome table is divided into *segments* of consecutive outcomes. An in-memory index of fingerprints (short
+ * hashes of ids) shows which segment may contain an id, so a new id needs no query. That index
+ * (`../fingerprint-index.ts`) calls a segment a *place*. A new owner loads the fingerprints in the background
+ * (id-fingerprint-loader.ts). Until an existing segment is loaded, every lookup also queries that segment.
  *
  * The index must contain every id that this owner may have committed. An id is therefore added before its commit is
- * sent. Ids that a later owner writes do not matter, because the fence then refuses this owner's commits.
+ * sent. Ids that a later owner writes do not matter, because home then refuses this owner's commits.
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
@@ -53,14 +54,15 @@ export class PostgresOutcomes {
   readonly #index = new FingerprintIndex()
   readonly #idsFound: number
   /**
-   * The segments (numbered parts of the outcome tables) that contain outcomes, oldest first. The in-memory index of ids
-   * numbers these segments consecutively, starting at `#dropped`.
+   * The segments (numbered parts of the outcome tables) that contain outcomes, oldest first. The in-memory index of
+   * command ids numbers these segments consecutively. The first one has the number `#dropped`, which counts the
+   * segments that have been dropped.
    */
   readonly #segments: Segment[]
   #dropped = 0
   /**
-   * The in-memory index of command ids numbers the segments (parts) of the outcome tables. The segments from
-   * `#unreadFrom` up to `#unreadUntil` are not loaded yet, so the index may lack their ids.
+   * A range of segments (parts of the outcome tables), from segment number `#unreadFrom` up to `#unreadUntil`. These
+   * segments have not been loaded into the in-memory index of command ids yet, so the index may lack their ids.
    */
   #unreadFrom = 0
   readonly #unreadUntil: number
@@ -87,7 +89,7 @@ export class PostgresOutcomes {
     const perPass = Math.ceil(this.#unreadUntil / loadPasses)
     while (this.#unreadFrom < this.#unreadUntil) {
       const until = Math.min(this.#unreadFrom + perPass, this.#unreadUntil)
-      // Reserve index space for twice the average number of ids, because the segments of an outcome table differ in size.
+      // Ids are loaded into the in-memory index in groups that differ in size, so reserve space for twice the average number of ids.
       const load = this.#index.load(((this.#idsFound * perPass) / this.#unreadUntil) * 2, perPass)
       for (let place = this.#unreadFrom; place < until; place++) {
         const isWanted = (): boolean => place >= this.#dropped
@@ -99,9 +101,9 @@ export class PostgresOutcomes {
   }
 
   /**
-   * Returns the oldest segment (part) of an outcome table for which the hashes of the command ids still need to be
-   * saved for the next owner, according to the tables' state in `rotation`. Returns null if there is no such segment,
-   * or if the hashes of the existing outcomes are not fully loaded yet.
+   * The hashes of command ids are saved for the next owner, one segment (part) of an outcome table at a time. Returns
+   * the oldest segment whose hashes still need to be saved, according to the tables' state in `rotation`. Returns null
+   * if there is no such segment, or if the hashes of the existing outcomes are not fully loaded yet.
    */
   nextWithoutPages(rotation: TableRotation): Segment | null {
     if (this.#unreadFrom < this.#unreadUntil) return null
@@ -114,8 +116,9 @@ export class PostgresOutcomes {
   }
 
   /**
-   * Appends the fingerprints (short hashes) of the ids in one segment of an outcome table to `list`. Each call scans a
-   * few shards of the in-memory index (see `FingerprintIndex.list`). The segment must still be in use.
+   * Appends the fingerprints (short hashes) of the command ids in one segment (part) of an outcome table to `list`.
+   * Each call scans only a few shards of the in-memory fingerprint index (see `FingerprintIndex.list`). The segment
+   * must still be in use.
    */
   list(segment: Segment, from: number, list: number[]): number {
     return this.#index.list(this.#dropped + this.#segments.indexOf(segment), from, list)

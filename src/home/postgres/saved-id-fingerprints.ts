@@ -1,18 +1,20 @@
 /**
- * Saves the id fingerprints of each completed segment of outcomes in *pages* (rows of `headrace_id_page`), so that the
- * next owner can load them in seconds.
+ * Saves the fingerprints (short hashes) of command ids in *pages* (rows of `headrace_id_page`), so that the next owner
+ * can load them in seconds. They are saved for each completed *segment*, a group of consecutive outcomes in an outcome
+ * table.
  *
- * Without pages, the next owner reads the segment's database index (id-fingerprint-loader.ts). That index is eight times as
- * large and is stored on disk in random order. It is also not cached, because batches touch only the newest segment.
+ * Without pages, the next owner reads the segment's database index (id-fingerprint-loader.ts). That index is eight
+ * times as large and is stored on disk in random order. It is also not cached, because batches touch only the newest
+ * segment.
  *
  * The pages of a segment form a chain. Each page contains the segment's fingerprints from a range of shards of the
  * in-memory index, and records the shard at which the next page begins.
  *
  * A page that the loader accepts must never lack a fingerprint. Three rules ensure this:
  * - Pages are written only by an owner that has loaded all ids, and only for a segment that receives no more outcomes.
- * - A chain is valid only if home's row says so. The commit of the last page sets that state, so pages from before a
- *   restore are not valid.
- * - A page's checksum includes the rotation cycle of its table.
+ * - A chain is valid only if home's state row marks the segment as saved. The commit of the last page sets that mark,
+ *   so pages from before a restore are not valid.
+ * - Outcome tables are emptied and reused in cycles, and a page's checksum includes the current cycle of its table.
  */
 import { pause } from '../../std/async/backoff.ts'
 import { shardCount } from '../fingerprint-index.ts'

@@ -103,8 +103,8 @@ export function refuseOtherHome(name: string, row: Row | undefined, { app, queue
 
 /**
  * Takes over home, and retries once in two cases:
- * - The session was lost after the server had responded. The server is then probably still available, because it
- *   terminates the session when this process is paused.
+ * - The session was lost after the server had responded. The server is probably still available: it may only have
+ *   terminated the session for being idle while this process was paused.
  * - A leftover session holds the lock on home's row. The previous owner's sessions are terminated before the retry.
  */
 async function takeOverWithRetry(participant: PostgresParticipant, options: HomeOptions, takeover: Takeover): Promise<TakeoverResult> {

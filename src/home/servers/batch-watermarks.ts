@@ -38,8 +38,8 @@ export class BatchNotes {
 
   rowOf(noted: NotedBatch): Decision {
     const { batch, at, gid, epoch } = noted
-    // The table of decisions, which stores these rows, is listed in the order of `decidedAt`. So put the batch number into that
-    // field instead of a time, because the wall clock can go backwards.
+    // This row records a batch, but is stored in the table of decisions, whose rows are listed in the order of `decidedAt`. Put
+    // the batch number into that field instead of a time, because the wall clock can go backwards.
     return {
       gid: this.nameOf(noted),
       verdict: 'abort',
@@ -49,7 +49,7 @@ export class BatchNotes {
   }
 
   /**
-   * Reads up to `pageMax` of the rows in which home records the batches that wrote to this database server, starting
+   * Home stores a row for each batch that wrote to this database server. Reads up to `pageMax` of these rows, starting
    * with the lowest batch number.
    */
   async readFrom(log: Pick<DecisionLog, 'decisions'>): Promise<NotedBatch[]> {

@@ -1,12 +1,12 @@
 /**
  * Detects and logs that a database server other than home has lost batches, for example after a failover to a lagging
- * standby. For a home on a server, see home/postgres/lost-batch-detector.ts.
+ * replica. For a home on a server, see home/postgres/lost-batch-detector.ts.
  *
- * Each batch writes a *note* into home and a *commit marker* into the server. A *watermark* on the server says that
- * every batch up to a number is present or was reported as lost (batch-watermarks.ts). Only this file deletes commit
- * markers, and only in exchange for a watermark that covers them. So if a server reverts to any earlier state, it has
- * either a batch's commit marker or a watermark that covers the batch, or else it has lost the batch. All of these rows
- * are on disk, so any process can compare them at any time.
+ * Each batch records itself twice: with a *note* in home, and with a *commit marker* on the server. A *watermark* on
+ * the server says that every batch up to a number is present or was reported as lost (batch-watermarks.ts). Only this
+ * file deletes commit markers, and only in exchange for a watermark that covers them. So even if the server reverts to
+ * an earlier state, a loss can be detected: a batch with a note is lost if the server has neither its commit marker nor
+ * a watermark that covers it. All of these rows are on disk, so any process can compare them at any time.
  *
  * Invariants:
  * - A watermark is written only if the server still has the rows that the comparison read.
@@ -84,8 +84,9 @@ export class ServerLossDetector {
   }
 
   /**
-   * Wraps the participant's `forget`, so that every deletion of commit markers goes through the detector of lost
-   * batches. Returns null if the participant's engine does not support this detection.
+   * Creates the detector that notices when a database server has lost committed batches. Wraps the participant's
+   * `forget`, so that every deletion of commit markers goes through this detector. Returns null if the participant's
+   * engine does not support this detection.
    */
   static guard(participant: Participant, dependencies: LossDetectorDependencies): ServerLossDetector | null {
     if (participant.marked === undefined || participant.exchange === undefined) return null
@@ -135,9 +136,9 @@ export class ServerLossDetector {
         if (mustWait) gids.clear()
         await this.#advanceWatermark(found, gids)
         const covered = notes.slice(0, notes.length - found.open.length).slice(0, -1)
-        // Home stores a record (note) of each batch that wrote to this database server. If there are more notes than one read
-        // returns, delete notes even if their commit markers on the server cannot be deleted. The abandoned markers only take up
-        // space.
+        // For each batch that wrote to this database server, home stores a record (note) and the server stores a commit marker. A
+        // note is normally retained while its marker exists. But if there are more notes than one read returns, delete them even
+        // if their markers cannot be deleted. The abandoned markers only take up space.
         const done = covered.filter(({ gid }) => !isLast || gids.has(gid) || !found.marked.has(gid))
         if (done.length > 0) await home.forget(done.map((note) => this.#notes.nameOf(note)))
         if (mustWait) throw this.#notComparedError()

@@ -110,8 +110,8 @@ export async function checkPrerequisites(
 ): Promise<void> {
   const { name } = participant
   let findings = await participant.check(asHome)
-  // A connection that is lost while the database's setup is checked also shows up as an error finding, so repeat the check before
-  // refusing the database.
+  // The check of the database's setup also reports an error if the connection is merely lost during the check. So repeat the
+  // check before refusing the database.
   for (let checks = 1; checks < checksMax && findings.some(({ level }) => level === 'error'); checks++) {
     await checkReachable()
     findings = await participant.check(asHome)

@@ -30,7 +30,7 @@ export class ServerMonitor implements ServerHealth {
   hasRecentWrite: ServerHealth['hasRecentWrite'] = null
   /** Non-null while the server is suspected to be down. Resolves when the first probe has finished or timed out. */
   #suspect: Promise<unknown> | null = null
-  /** The last transient error of a probe since the server became suspect. */
+  /** The last transient error of a health probe since the database server was first suspected to be down. */
   #cause: HeadraceError | null = null
 
   constructor(name: string, probeOnce: ServerHealth['probeOnce'], lifetime: Lifetime) {

@@ -64,16 +64,16 @@ const phase2UnavailableMs = 1_000
 const closeMsMax = { failed: 500, worked: 5_000 }
 
 /**
- * Connects to the database servers and takes them over. Returns the same `home` object, extended so that its batches
- * include the servers, and its `close` also closes them.
+ * Connects to the app's database servers, and takes them over from any previous owner. Returns the same `home` object,
+ * extended so that its batches include the servers, and its `close` also closes them.
  */
 export async function withServers(home: DecidingHome, servers: readonly ParticipantHandle[], options: HomeOptions): Promise<Home> {
   const deadline = performance.now() + options.databaseWaitMs
   const lifetime = new Lifetime()
   const dependencies = { app: options.app, deployment: deploymentOf(home.identity), epoch: home.epoch, home: home.decisions }
   const lossDetectors = new Map<string, ServerLossDetector>()
-  // Install the detector for commits that a database server has lost as soon as the server is connected, before recovery can
-  // delete a commit marker.
+  // A `ServerLossDetector` uses commit markers to detect commits that a database server has lost. Install it as soon as the
+  // server is connected, before recovery can delete a marker.
   const guarded = (handle: ParticipantHandle): ParticipantHandle => ({
     ...handle,
     name: handle.name,
@@ -100,8 +100,9 @@ export async function withServers(home: DecidingHome, servers: readonly Particip
 }
 
 /**
- * Connects to the database servers and takes them over. `home` is the store of their decisions: a home, or a journal
- * that is being imported. The caller must close the coordinator.
+ * Connects to the app's database servers, and takes them over from earlier owners. `home` stores the commit decisions
+ * for these servers. It is either a home, or a journal (the state file of version 0.1.0) that is being imported. The
+ * caller must close the returned coordinator.
  */
 export async function takeOverServers(
   home: Pick<DecidingHome, 'identity' | 'epoch' | 'decisions'>,
@@ -116,7 +117,7 @@ export async function takeOverServers(
       logs: [home.decisions],
       home: home.decisions.name,
       epoch: home.epoch,
-      // Only the process that holds home can commit a decision, and owners with an older epoch no longer hold home.
+      // Only the current owner can commit a decision to home, so a coordinator with an older epoch can never commit again.
       isRetired: ({ epoch }) => epoch !== null && epoch < home.epoch,
       transactionsMax: 1 + extraConnections,
       timeoutMs: batchTimeoutMs,
@@ -226,7 +227,10 @@ function addTwoPhaseCommit(
       }
     },
     inDoubt: () => [...unfinished.values()].map(({ names, since }) => ({ databases: names, ms: performance.now() - since })),
-    /** Closes the servers and then home. The next start finishes any transaction that is decided but not yet committed everywhere. */
+    /**
+     * Closes the connections to the other database servers, and then closes home. When the app next starts, it finishes
+     * any transaction that is decided but not yet committed everywhere.
+     */
     close(): Promise<void> {
       return lifetime.close(async () => {
         try {
@@ -285,9 +289,9 @@ class TwoPhaseBatch implements Batch {
   }
 
   /**
-   * Returns true if a branch is still waiting for its transaction to begin after `ms`. The delay gives time to a branch
-   * that the handler has only just requested. A server may delay new logins even though it responds on its open
-   * connections.
+   * Returns true if a branch is still waiting for its transaction to begin after `ms`. The delay allows for a branch
+   * that the handler has only just requested. This check is needed because a database server may delay new logins even
+   * though it responds on its open connections.
    */
   async #isSlowToBegin(ms: number): Promise<boolean> {
     if (this.#global.isBeginning?.() !== true) return false

@@ -56,7 +56,7 @@ export class Commits {
   readonly #secondaries: SecondaryFiles
   readonly #records: Records
   readonly #release: () => void
-  /** Serializes the writes to all of the files. No other part of Headrace writes to these files. */
+  /** Serializes the writes to home's file and the app's other SQLite files. No other part of Headrace writes to these files. */
   readonly #writeLock = new Semaphore(1)
   readonly #lifetime = new Lifetime(homeClosedError)
   readonly #openMsBefore: number

@@ -23,7 +23,8 @@ export class FileIdentity {
     if (now - this.#checkedAt < everyMs) return null
     this.#checkedAt = now
     const found = this.#paths.map(identityOf)
-    // A WAL that did not exist at the last check is not lost. Its identity is recorded once it appears.
+    // Do not report a WAL file as lost if it did not exist at the last check. Its identity (device and inode number) is recorded
+    // once the file appears.
     const lost = this.#paths.find((_, index) => this.#known[index] !== null && this.#known[index] !== found[index])
     this.#known = found
     return lost ?? null

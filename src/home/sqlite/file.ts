@@ -25,12 +25,13 @@ const cacheKiB = 64 * 1024
 const lockWaitMsMax = 1_000
 /**
  * The WAL is checkpointed when it reaches this many pages. SQLite allocates index space for 4,062 pages when it opens a
- * WAL. Beyond that size, a full disk could fail a commit that is already on disk.
+ * WAL. A larger WAL needs more index space, so a full disk could fail a commit that is already on disk.
  */
 const walPagesMax = 3_000
 /**
- * Each checkpoint attempt sorts the whole WAL, even if a reader prevents any progress. So if at least `blockedPagesMin`
- * pages remain after a checkpoint, the next attempt is delayed by one millisecond per `blockedPagesPerMs` pages.
+ * Each checkpoint attempt sorts the whole WAL, even if an open read transaction prevents any progress. So if at least
+ * `blockedPagesMin` WAL pages remain after a checkpoint, the next attempt is delayed. The delay is one millisecond per
+ * `blockedPagesPerMs` pages.
  */
 const blockedPagesMin = 2 * walPagesMax
 const blockedPagesPerMs = 100
@@ -244,9 +245,9 @@ export class AppFile {
   }
 
   /**
-   * Runs a passive checkpoint. `pages` and the result are the numbers of WAL pages that are not yet checkpointed,
-   * before and after. If a reader blocks the checkpoint, further checkpoints pause for a while. If that reader is a
-   * backup, the pause also lets it checkpoint the WAL itself.
+   * Runs a passive checkpoint. `pages` is the number of WAL pages that are not yet checkpointed. Returns the number
+   * that remain afterwards. If a reading connection blocks the checkpoint, further checkpoints pause for a while. If
+   * that connection belongs to a backup, the pause also lets the backup run its own checkpoint.
    */
   #checkpointPassive(pages: number): number {
     if (pages >= blockedPagesMin && performance.now() < this.#checkpointPausedUntil) return pages

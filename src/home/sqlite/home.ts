@@ -63,8 +63,8 @@ export class SqliteHome implements DecidingHome {
   }
 
   async append(entries: readonly Entry[]): Promise<KnownId[]> {
-    // The last entry does not always have the highest position. A command that a caller wants persisted may be appended after
-    // newer commands.
+    // The last command in `entries` does not always have the highest position. When a caller asks for its command to be
+    // persisted, that command may be appended after newer commands.
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), this.#commits.position)
     const append = (): KnownId[] => {
       const known = this.#records.append(entries)
@@ -180,8 +180,8 @@ export class SqliteHome implements DecidingHome {
   }
 
   async #prune(): Promise<number> {
-    // Compute the cutoff once, now. Each write may wait a long time for a batch, and the caller has only allowed deleting the
-    // outcomes that have expired by now.
+    // Compute the expiry cutoff once, now. Each deletion may have to wait a long time for a batch to finish, and the caller has
+    // only allowed deleting the outcomes that have expired by now.
     const dueMs = this.#commits.openMs - this.#retentionMs
     for (const file of this.#commits.files) this.#commits.read(() => file.assertNotReplaced())
     const { pages } = this.#records.outcomes
@@ -189,9 +189,9 @@ export class SqliteHome implements DecidingHome {
     if (pages.isTailOverdue(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.flushTail())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
-    // Continue until some outcomes are deleted, because returning 0 tells the caller that nothing has expired. Deleting a row
-    // frees no space if it holds only outcomes of dead letters, because those outcomes must be kept. They are appended again as
-    // new rows, which a later call handles.
+    // Continue until some outcomes are deleted, because returning 0 tells the caller that nothing has expired. One database row
+    // holds several outcomes. The outcomes of dead letters must be kept, so they are copied to new rows, which a later call
+    // handles. Deleting a row that holds only such outcomes therefore removes no outcome.
     while ((this.#commits.read(due)?.last ?? Infinity) <= end) {
       const dropped = await this.#commits.write(() => this.#records.dropSome(due(), this.#commits.openMs))
       if (dropped > 0) return dropped

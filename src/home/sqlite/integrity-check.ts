@@ -24,7 +24,7 @@ export interface FileOptions {
 }
 
 export interface CheckedFile {
-  /** Null if Headrace has not used the file before. */
+  /** The row in which Headrace records the file's home and last batch. Null if Headrace has not used the file before. */
   readonly marker: FileMarker | null
   /**
    * A read-only connection, or null if the file does not exist. Closing a read-only connection changes nothing, whereas
@@ -59,9 +59,9 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
     reader = openToRead(path)
     refuseCoordinatorFile(name, path, reader)
     const marker = readMarker(reader, path)
-    // First read the batch numbers that the database records with its WAL applied (the file marker above), and only then the last
-    // batch number of the main file alone. A node may be writing, but the main file's number only increases, so in this order the
-    // file is never mistaken for an old copy.
+    // Detect a main file that is an old copy next to a newer WAL. The last checkpointed batch number was read above, with the WAL
+    // applied. Only now read the last batch number of the main file alone. A node may be writing meanwhile, but the main file's
+    // number only increases. So in this order, a current file is never mistaken for an old copy.
     const fileBatch = batchWithoutWal(path)
     if (marker !== null && fileBatch !== null && fileBatch < marker.moved)
       refuse(

@@ -69,7 +69,7 @@ export interface HomeSummary {
   /** The identity of the home that the file belongs to. */
   readonly identity: string
   readonly isHome: boolean
-  /** True if the file is a home that has accepted at least one command. A refused start leaves an unused home behind. */
+  /** True if the file is a home that has accepted at least one command. An app that is refused at startup leaves an unused home behind. */
   readonly isUsed: boolean
   /** The names of the app's other databases at the last start of this home. */
   readonly databases: readonly string[]
@@ -83,8 +83,9 @@ export interface HomeSummary {
 }
 
 /**
- * Reads which home a file belongs to, and a summary if the file is itself a home. Returns null if the file has no
- * readable file marker. Errors are ignored here, and are reported when the file is opened for use.
+ * Reads which home a SQLite file belongs to, and a summary if the file is itself a home. Returns null if the row that
+ * records the file's home is missing or unreadable. Errors are ignored here, and are reported when the file is opened
+ * for use.
  */
 export function readHomeSummary(path: string): HomeSummary | null {
   return tryRead(path, (database) => {

@@ -2,10 +2,11 @@
  * Opens home and the app's other SQLite files. All files are checked before anything is written, so a start that fails
  * these checks changes nothing. Then the node takes over home, and brings each other file up to date with home.
  *
- * The file marker of each other file (last-batch-marker.ts) determines what happens:
+ * Each other file has a row that records its home and its last batch (last-batch-marker.ts). That row determines what
+ * happens:
  * - If the file belongs to this home and is not ahead of it, any missing redo is applied.
- * - If the file is older than the remaining redo, or has no marker although home lists it, the start is refused. The
- *   file is an old copy or a different file.
+ * - If the file is older than the remaining redo, or lacks that row although home lists the file, the start is refused.
+ *   The file is an old copy or a different file.
  * - If the file belongs to another home, the start is refused.
  * - If the file is ahead of home, the start is refused, because home has lost commits.
  */
@@ -179,8 +180,9 @@ async function takeOver(home: AppFile, options: SqliteHomeOptions, loaded: Recor
 
 /**
  * Raises the epoch by a random amount. A copy of home starts from the same epoch as the original, and the two must not
- * write to a database server under the same new epoch. Two startups always raise the epoch more than one startup does,
- * so a copy that has missed at least two startups of the original is always refused.
+ * write to a database server under the same new epoch. The smallest possible sum of two increases exceeds the largest
+ * single increase. So if the original has started at least twice since the copy was made, the copy gets an older epoch
+ * and is refused.
  */
 function nextEpoch(epoch: number): number {
   return epoch + epochStep + randomInt(epochStep)

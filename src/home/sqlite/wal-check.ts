@@ -26,8 +26,9 @@ export interface WalReport {
 }
 
 /**
- * Returns true if SQLite would discard acknowledged commits. A torn write affects at most the last commit, and never
- * the header of a WAL that has commits.
+ * Returns true if the WAL is damaged, so that SQLite would discard acknowledged commits. An invalid frame in the last
+ * commit does not count, because it may be only a torn write. A torn write never affects earlier commits, or the header
+ * of a WAL that has commits.
  */
 export function isDamaged(report: WalReport | null): report is WalReport & { readonly badFrame: number } {
   if (report === null || report.badFrame === null) return false

@@ -18,7 +18,7 @@ import type { StateChange } from './state.ts'
 import type { LockStore } from './store.ts'
 import type { EtcdLockNotifications } from './notifications.ts'
 
-/** The maximum number of calls that may wait for the next transaction of one key. */
+/** The maximum number of lock calls for one lock key that may wait to be sent in the next etcd transaction. */
 const callsMax = 50_000
 
 /**
@@ -56,8 +56,8 @@ export class CallBatcher {
   }
 
   /**
-   * Adds `work`, an operation on a lock, to the next etcd transaction for the lock's key. Returns the update of the
-   * lock's state that completed the operation.
+   * Adds `work`, an operation on a lock, to the next etcd transaction for the lock's key. Once a transaction has
+   * completed the operation, returns that transaction's change to the lock's state.
    */
   async run(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
     const lane: Lane = this.#lanes.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, lane)) }
@@ -83,7 +83,8 @@ export class CallBatcher {
       const unresolved = postponed.length === 0 ? null : new Set(postponed)
       for (const call of calls) if (unresolved?.has(call) !== true) call.done.resolve(change)
       if (unresolved !== null) this.#postpone(lane, postponed)
-      // Serve the remaining waiters in another transaction. If that transaction fails, the waiters poll the engine themselves.
+      // Grant the lock to the remaining eligible waiters in another etcd transaction. If that transaction fails, the waiters poll
+      // the engine themselves.
       if (change.isUnfinished) detach(this.run('serving a lock', key, serveWaiters).catch(() => {}))
     } catch (error) {
       for (const { done } of calls) done.reject(error)

@@ -42,7 +42,10 @@ interface WriteTime {
 
 export interface DecodedState extends WriteTime {
   readonly isIdle: boolean
-  /** Returns the lock state, given that its etcd value was written no later than `writtenAt`. */
+  /**
+   * Returns the lock's state. Its expiry times are computed from `writtenAt`, the latest time at which the state may
+   * have been written to etcd.
+   */
   stateFrom(writtenAt: number): LockState
 }
 

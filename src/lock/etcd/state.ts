@@ -2,13 +2,14 @@
  * The state of one lock on etcd (its holders, its waiters and its last token), and the rules that change the state.
  * etcd stores the state as one value, which a client replaces by compare-and-set.
  *
- * etcd has no clock that a client can read. So the value stores the time that *remained* for each entry when the value
- * was written. Each client counts that time down on its own monotonic clock, starting when it read the value. `endsAt`
- * is therefore never earlier than the true expiry. A holder counts from before the write, so it always gives up first.
- * The clocks need not agree, but they must run at the same rate.
+ * etcd has no clock that a client can read. So for each holder and waiter, the value stores the time that *remained*
+ * until its expiry when the value was written. Each client counts that time down on its own monotonic clock, starting
+ * when it read the value. The expiry that a client computes (`endsAt`) is therefore never earlier than the true expiry.
+ * A holder counts from before the write, so it always gives up the lock before others consider it expired. The clocks
+ * need not agree, but they must run at the same rate.
  *
  * Each rewrite of the remaining time lengthens it by the age that the value had when the writer read it. To limit this
- * error, an entry also stores its `origin`: the original expiry, which no rewrite changes.
+ * error, each holder and waiter also has an `origin`: its original expiry, which no rewrite changes.
  */
 import type { LockAnswer, LockRequest, LockStatus } from '../contract.ts'
 
@@ -27,13 +28,16 @@ export interface Origin {
    */
   readonly lease: bigint
   readonly requestedWallMs: number
-  /** The lock's holder or waiter expires no later than when the etcd lease in `lease` reaches this age. */
+  /**
+   * An upper bound on when the lock's holder or waiter expires. It is expressed as the age that the etcd lease in
+   * `lease` will have at that time.
+   */
   readonly endAgeMs: number
 }
 
 export interface Entry {
   readonly permits: number
-  /** The latest time at which the lease or the wait expires, on this process's clock. */
+  /** The latest time at which a lock holder's lease expires, or at which a waiter times out, on this process's clock. */
   readonly endsAt: number
   /**
    * A number that changes with each grant of the lock, each lease extension and each request of a waiter. If two reads
@@ -124,7 +128,7 @@ export class StateChange {
    * clients are listening for notifications.
    */
   readonly clients = new Map<string, Push[]>()
-  /** False if the lock operations in this change of the lock's state can return their results without a write to etcd. */
+  /** True if the lock's new state must be written to etcd before the lock operations can return their results. */
   mustWrite = false
   /**
    * True if more waiters could be granted the lock, but this change of the lock's state already notifies the maximum
@@ -177,10 +181,10 @@ export class StateChange {
     if (this.#hasPostponedAcquire) return null
     // Write the lock waiter to etcd even if it is already queued, for two reasons:
     //
-    // - The waiter measures its lease from the time of this call. The write invalidates any grant of the lock that another client
-    //   computed earlier.
+    // - The waiter measures its lease from the time of this call, so it must not be granted the lock based on an earlier state.
+    //   If another client is about to write such a grant, this write makes that client's compare-and-set fail.
     // - Another client may consider the waiter dead, because the etcd key on which the waiter receives notifications was missing.
-    //   The waiter's new serial number shows that it is alive.
+    //   The write gives the waiter a new serial number, which shows that it is alive.
     state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#nextSerial() })
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }
@@ -260,8 +264,8 @@ export class StateChange {
   }
 
   /**
-   * Returns the list of notifications that this change of the lock's state sends to the client that made the lock
-   * request `id`. Returns null if the change would then notify more than `clientsMax` clients.
+   * Returns the notifications to send to the client that made the lock request `id`. One change of the lock's state may
+   * notify at most `clientsMax` clients. Returns null if this client would exceed that limit.
    */
   #pushesFor(id: string): Push[] | null {
     const client = clientOf(id)

@@ -8,8 +8,8 @@
  * Invariants:
  * - Every result is confirmed by an etcd transaction, even if the call changes nothing.
  * - A duplicate or late write fails its comparison.
- * - A grant and its notification are written in one transaction, which succeeds only if the waiter's client is
- *   listening.
+ * - The grant of a lock and the notification to its waiter are written in one transaction. That transaction succeeds
+ *   only if the waiter's client is listening for notifications.
  */
 import type { CallResult, EtcdConnection } from '../../connections/etcd/connection.ts'
 import { hasFailureReason, mayBeApplied } from '../../connections/etcd/errors.ts'
@@ -32,7 +32,7 @@ import { StateChange, type DeadClients, type Entry, freeState, type LockState, r
 import { decodeState, encodeState } from './state-encoding.ts'
 import { type EtcdLockNotifications, inboxOf } from './notifications.ts'
 
-/** The maximum number of keys whose last state is cached. The least recently used keys are evicted first. */
+/** The maximum number of lock keys whose last known lock state is cached. The least recently used keys are evicted first. */
 const cachedKeysMax = 10_000
 /** The number of keys that a listing fetches per request. */
 const pageKeys = 1_000
@@ -79,8 +79,8 @@ interface Attempt {
 const absent: KeySnapshot = { revision: 0n, lease: 0n, state: freeState() }
 
 /**
- * Applies acquire, extend or release calls to an uncommitted change of a lock's state. `mayBeDone` is true if the
- * previous attempt may have been written, although etcd did not confirm it.
+ * Applies acquire, extend or release calls to `change`, a draft of a lock's next state that is not yet written to etcd.
+ * `mayBeDone` is true if the previous attempt to write the state may have succeeded, although etcd did not confirm it.
  */
 type Work = (change: StateChange, mayBeDone: boolean) => void
 
@@ -131,8 +131,8 @@ export class LockStore {
         ;({ snapshot, mayBeDone } = attempt)
         if (attempt.isConflict) conflicts += 1
         const roundTripMs = performance.now() - now
-        // If another client was just found to be dead, that already explains the failed compare-and-set. In that case, do not
-        // queue for a turn to write the lock.
+        // Repeated compare-and-set failures normally make this client queue for its turn to write the lock. Do not queue if
+        // another client was just found to be dead, because that explains the failure.
         if ((change.mustWrite || claim !== null) && conflicts >= conflictsMax && dead.size === deadBefore) {
           const turn: Turn | null = await this.#writeQueue.wait(operation, key, this.#prefix + key, { claim, roundTripMs, deadline })
           claim = turn?.claim ?? null

@@ -30,7 +30,8 @@ import type { KeyLeases } from './key-leases.ts'
 
 /**
  * Clients take turns to write a contended lock's state. A turn may last this long, plus three of the client's round
- * trips to etcd: a poll just before the turn starts, a poll that shows that it has started, and the write.
+ * trips to etcd. These are a poll just before the turn starts, the poll in which the client learns that its turn has
+ * started, and the write.
  */
 const turnMsMin = 250
 const turnRoundTrips = 3
@@ -44,8 +45,8 @@ const pauseMsPerClaim = 2
 const pauseShare = 1 / 4
 const pauseMsMax = 50
 /**
- * Clients queue for their turn to write a contended lock key. This is the maximum number of lock keys for which this
- * client tracks the head of that queue.
+ * When many clients want to write the same lock key, they wait in a queue. This client tracks who is first in each such
+ * queue, for at most this many lock keys.
  */
 const trackedKeysMax = 1_000
 
@@ -56,7 +57,7 @@ const trackedKeysMax = 1_000
 export interface Turn {
   /** The etcd revision of this client's claim: the etcd key that reserves its turn to write the lock's state. */
   readonly claim: bigint
-  /** The lock's etcd key and value at the start of this client's turn to write the lock. */
+  /** The lock's etcd key and value at the moment when this client became first in the queue of clients that want to write that key. */
   readonly item: KeyValue | undefined
 }
 
@@ -77,8 +78,8 @@ export class WriteQueue {
   readonly #client: string
   /**
    * For each lock key, the claim (a client's reservation of the next write) that is first in line, and when this client
-   * first saw it there. The entries outlive a call, because a single call may time out before a dead client's claim is
-   * overdue.
+   * first saw it there. A claim that stays first for too long is removed, because its client may be dead. That wait may
+   * exceed the timeout of a single call, so the entries are kept between calls.
    */
   readonly #firstClaims = new Map<string, { readonly revision: bigint; readonly since: number }>()
 

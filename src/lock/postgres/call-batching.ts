@@ -28,8 +28,9 @@ type Order = (a: KeyedCall, b: KeyedCall) => number
 /** Sorts by key, for calls that first lock the row of their key. Calls with the same key stay in order of arrival. */
 export const byKey: Order = (a, b) => compare(a.key, b.key)
 /**
- * Sorts by lock key and then by id, for calls that change the rows of lock holders. The id is needed because a call
- * that extends a lease does not lock the row of its key.
+ * Sorts calls that change the rows of lock holders, by lock key and then by holder id. A consistent order prevents
+ * deadlocks. Sorting by key alone is not enough, because a call that extends a lease locks only the holder's row, not
+ * the key's row.
  */
 export const byHolder: Order = (a, b) => byKey(a, b) || compare(a.id, b.id)
 

@@ -94,7 +94,10 @@ const optionNames = [
 ]
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
-/** How long a check that row-level security hides no rows stays valid, in milliseconds. Calls that find no rows trigger this check. */
+/**
+ * When a call finds no rows, the engine checks whether row-level security hides them. A successful check stays valid
+ * for this many milliseconds.
+ */
 const rowSecurityCheckTtlMs = 1_000
 /**
  * How long the replacement of outdated SQL functions waits for a database lock, in milliseconds. The wait is short,

@@ -41,9 +41,9 @@ select resource, token from asked where resource not in (select resource from pa
 const readTokenSql = 'select token from headrace_fence where resource = $1'
 
 /**
- * A statement that the server refuses outside a transaction. It checks that a transaction is open when the client, such
- * as a pool, does not report its transaction status. The statement that stores the fencing tokens (`raiseTokensSql`)
- * takes the same table lock anyway.
+ * A statement that checks that a transaction is open, because the server refuses it outside a transaction. It is used
+ * when the client, such as a pool, does not report its transaction status. The table lock that it takes is harmless,
+ * because the statement that stores the fencing tokens (`raiseTokensSql`) takes the same lock anyway.
  */
 const requireTransactionSql = 'lock table headrace_fence in row exclusive mode'
 

@@ -221,9 +221,9 @@ end $$;
 `
 
 /**
- * Returns a clause that sets `lock_timeout` once, before the statement's calls run. Without the timeout, a statement
- * that waits for a row would continue after its client has given up. It would occupy its session and acquire orphaned
- * locks.
+ * Returns a clause that sets `lock_timeout` once, before the statement calls any lock function. Without the timeout, a
+ * statement that waits for a row would continue after its client has given up. It would occupy its session and acquire
+ * orphaned locks.
  */
 const lockTimeoutClause = (ms: string): string => `where (select set_config('lock_timeout', ${ms}, true)) is not null`
 

@@ -146,8 +146,9 @@ class RedisLockEngine implements LockEngine {
   }
 
   /**
-   * Yields the lock keys that may be in use. The index of locks that clients write in the background can miss a key,
-   * but a Redis scan cannot. So the scan is used whenever it finishes in a single SCAN call.
+   * Yields the lock keys that may be in use. They come from a Redis scan if `scan` is true, or if the scan finishes in
+   * a single SCAN call. Otherwise they come from the index of locks that clients write in the background. The scan is
+   * preferred because the index can miss a key.
    */
   async *#keys(scan: boolean): AsyncGenerator<string[]> {
     const { cluster, keyPrefix } = this.#connection

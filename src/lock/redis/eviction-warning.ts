@@ -13,7 +13,7 @@ export function warnOfEviction(connection: RedisConnection): void {
   const operation = 'reading the eviction policy'
   const warned = new Set<string>()
   const checkPolicy = async (master: Redis): Promise<void> => {
-    // Read the policy with INFO, because managed Redis services forbid CONFIG.
+    // Read the eviction policy with INFO, because managed Redis services forbid CONFIG.
     const policy = /^maxmemory_policy:(\S+)/m.exec(await connection.withTimeout(operation, master.info('memory')))?.[1]
     const address = addressOf(master)
     if (policy === undefined || policy === 'noeviction' || warned.has(address)) return

@@ -12,7 +12,10 @@ import type { LockEvents } from '../contract.ts'
 import type { RedisClient, RedisConnection } from '../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../connections/redis/subscription.ts'
 
-/** When a client has this many channels, it unsubscribes from the channels of locks that have no waiters. Applies only to a cluster. */
+/**
+ * When a client is subscribed to this many pub/sub channels, it unsubscribes from the channels of locks that have no
+ * waiters. Applies only to a Redis cluster.
+ */
 const idleChannelsMax = 256
 /** How long a lock notification may still arrive on a pub/sub channel after the last waiter's deadline, in milliseconds. */
 const channelSlackMs = 60_000

@@ -176,9 +176,16 @@ end
 `
 
 /**
- * The script that acquires a lock. KEYS[1] is the lock. ARGV contains the id, the ttl plus `tokenMemoryMs`, the wait
- * time, and `tokenFloor` in 16 digits. A fifth argument ' permits limit ' follows, unless the request is for an
- * exclusive lock. Returns the token as text, or { state, token or limit, ms, tokenBefore }.
+ * The script that acquires a lock. KEYS[1] is the lock. ARGV contains:
+ *
+ * - The id of the acquisition.
+ * - The ttl, plus the time for which the last fencing token is retained (`tokenMemoryMs`).
+ * - The wait time.
+ * - The value that the new token must exceed (`tokenFloor`), in 16 digits.
+ * - The text ' permits limit ' with those two numbers, unless the request is for an exclusive lock.
+ *
+ * Returns the token as text, or { state, token or limit, ms, tokenBefore }. `tokenBefore` is the lock's last token
+ * before the call.
  *
  * The script uses PSETEX instead of SET with PX. Inside a script, SET with PX takes twice as long, because the server
  * rewrites the command for its replicas.
@@ -274,7 +281,8 @@ return { found, before }
 
 /**
  * The script that extends a lease. KEYS[1] is the lock, and ARGV contains the id, the token and the ttl. Returns 1 if
- * the caller is the only holder of an uncontended lock, and { held, tokenBefore } otherwise.
+ * the caller is the only holder of an uncontended lock. Otherwise returns a pair: whether the caller still holds the
+ * lock, and the lock's last fencing token.
  */
 const extend = ({ memoryMs }: LockScriptOptions): string => `
 local L, id = KEYS[1], ARGV[1]

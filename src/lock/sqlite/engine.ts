@@ -32,7 +32,7 @@ export interface SqliteLocksOptions {
   readonly timeoutMs?: number | undefined
   /** The maximum number of waiters for one key. Default: 10000. */
   readonly waitersMax?: number | undefined
-  /** How long an idle key is retained, in milliseconds. Default: one day. */
+  /** How long the engine retains the record of a lock key that is no longer in use, in milliseconds. Default: one day. */
   readonly tokenMemoryMs?: number | undefined
 }
 

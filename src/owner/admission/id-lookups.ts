@@ -161,8 +161,9 @@ export class IdLookups {
 }
 
 /**
- * Returns the scoped id (`command/tenant/id`) of a message. Returns null if the address is invalid, because no owner
- * can have accepted such a message. A slash in a name could even address another tenant's id.
+ * Returns the scoped id (`command/tenant/id`) of a message. Returns null if the command name, the tenant or the id is
+ * invalid, because no owner can have accepted such a message. A slash in a name could even produce the scoped id of
+ * another tenant's command.
  */
 export function validScopedId(message: CommandMessage): string | null {
   try {

@@ -8,12 +8,12 @@
  *   normal   ──the queue is over capacity, and is no shorter overloadIntervalMs later──> shedding
  *   shedding ──no arrivals, or the queue is within capacity, for overloadIntervalMs────> normal
  *
- * No commands are shed while the loop catches up after a stall (see `stall-grace-period.ts`).
+ * No commands are shed while the owner catches up after a stall (see `stall-grace-period.ts`).
  *
- * While shedding, the available slots are assigned to the tenants round-robin before each batch. In each round, every
- * tenant gets one more slot, for its command with the highest priority. So a tenant that uses less than its fair share
- * is never refused, and unused shares go to the other tenants. Until shedding starts, the only work per command is to
- * record it, regardless of the number of tenants.
+ * While shedding, the available capacity is divided among the tenants round-robin before each batch. In each round,
+ * every tenant may keep one more command, starting with its highest priority. So a tenant that uses less than its fair
+ * share is never refused, and unused shares go to the other tenants. Until shedding starts, the only work per command
+ * is to record it, regardless of the number of tenants.
  */
 import type { Priority } from '../../queue/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
@@ -72,9 +72,9 @@ export class LoadShedder {
    * capacity is the largest of three numbers:
    *
    * - The maximum batch size.
-   * - The number of queued commands that no caller waits for, because these delay the callers no matter which commands
+   * - The number of queued commands that no caller waits for. These commands delay the callers no matter which commands
    *   are refused.
-   * - The number of commands that fitted into the capacity at an earlier call and are still waiting.
+   * - The number of commands that an earlier call of this method allowed to stay, and that are still waiting.
    */
   selectToShed(commandsAhead: number, batchCommandsMax: number): readonly CommandState[] {
     const commands = this.#commands
@@ -97,8 +97,8 @@ export class LoadShedder {
   /** Called when the queue is over capacity. Returns true if this is a sustained overload and not a short burst. */
   #isSustained(commands: Deque<CommandState>): boolean {
     const now = performance.now()
-    // Overload detection starts afresh if the oldest waiting command arrived long after the queue was last over capacity. In
-    // between, either no commands arrived or all of them fit.
+    // Restart overload detection if the queue was last over capacity long before the oldest waiting command arrived. Between
+    // those two times, either no commands arrived or all of them fit in the queue.
     const isNew = (commands.peek() as CommandState).takenAt - this.#overCapacityAt >= overloadIntervalMs
     this.#overCapacityAt = now
     if (isNew) this.#isShedding = false

@@ -24,8 +24,8 @@ const namesMax = 1_000_000
 const sweepEveryCommands = 1_024
 
 /**
- * The rate limiter assumes that the commands that a previous owner left unfinished were all accepted within a period of
- * this many milliseconds. This determines how large a burst of resent commands is allowed.
+ * A previous owner may have left commands unfinished. The rate limiter assumes that they were all accepted within a
+ * period of this many milliseconds. This determines how large a burst of resent commands is allowed.
  */
 const backlogMsMax = 120_000
 
@@ -127,8 +127,8 @@ class RateCounter {
     const { commands, seconds } = this.#limit
     const now = this.#now()
     const windowMs = seconds * 1_000
-    // A backlog of resent commands may use up the rate limit's allowance for new commands. Cap the time at which the allowance
-    // recovers, so that the backlog does not use up future allowance too.
+    // A backlog of resent commands may use up the rate limit's current allowance, but must not use up future allowance too. So
+    // cap the time at which the full allowance is available again.
     const emptyAt = Math.min(now + windowMs + this.#extraMs, Math.max(now, this.#emptyAt.get(name) ?? now) + windowMs / commands)
     this.#emptyAt.delete(name)
     this.#emptyAt.set(name, emptyAt)
@@ -137,8 +137,9 @@ class RateCounter {
   }
 
   /**
-   * Deletes the oldest entries of tenants or keys whose rate limit allowance has fully recovered, at most two for each
-   * command counted since the last sweep. Also limits the number of entries to `namesMax`.
+   * Deletes the oldest rate limiter entries, if their tenant or key has its full allowance again. Deletes at most two
+   * such entries for each command that was counted since the last sweep. Also deletes the oldest entries while there
+   * are more than `namesMax`.
    */
   #sweep(now: number): void {
     let deleted = 0

@@ -79,9 +79,9 @@ export class GracePeriod {
   beginIteration(pressure: Pressure): void {
     const now = performance.now()
     const idleMs = now - this.#markedAt
-    // When writes fail immediately, most of a storage stall is spent between the failed iterations of the owner's loop. So add a
-    // short gap between iterations to the stall's duration. A long gap means that no commands arrived, and shortens the recorded
-    // stall instead.
+    // Update the recorded duration of a storage stall with the pause since the last iteration of the owner's loop. Add a short
+    // pause, because when writes fail immediately, most of the stall is spent between iterations. A long pause means that no
+    // commands arrived, so it reduces the recorded duration instead.
     if (this.#iteration !== null) this.#iteration.ms += idleMs < stallThreshold.msMin ? idleMs : -idleMs / graceFactor
     this.#markedAt = now
     if (this.#iteration !== null && this.#iteration.ms >= 0) return
@@ -99,8 +99,9 @@ export class GracePeriod {
     iteration.ms += now - this.#markedAt
     this.#markedAt = now
     if (hasFailed) {
-      // Cap the recorded duration of the owner's stall. A stall earns a grace period, in which a backlog is not treated as an
-      // overload. Beyond the cap, that period would not grow, and the stall would only need more idle time to be canceled out.
+      // Cap the recorded duration of the owner's stall. The duration determines the grace period after the stall, in which a
+      // backlog is not treated as an overload. A duration above the cap would not lengthen that period. It would only take longer
+      // to fall back to zero while the owner is idle.
       iteration.ms = Math.min(iteration.ms, graceMsMax / graceFactor)
       iteration.hasFailed = true
       return
@@ -112,8 +113,8 @@ export class GracePeriod {
         ? iteration.ms >= stallThreshold.msMin
         : this.#recentBatches.some((usual) => isStall(batch, usual))
     if (hasStalled && iteration.mayGrantGrace) {
-      // After a stall of the owner's loop, waiting callers do not count as an overload for a grace period. The time spent in this
-      // stall does not use up the grace period that remains from an earlier stall.
+      // The owner's batch loop has stalled, so grant a grace period in which waiting callers do not count as an overload. If an
+      // earlier grace period was still running when this stall began, add the time that it had left.
       const leftMs = this.#behindSince === null ? 0 : Math.max(0, this.#until - (now - iteration.ms))
       this.#until = Math.max(this.#until, now + Math.min(graceMsMax, leftMs + graceFactor * iteration.ms))
       this.#behindSince ??= now

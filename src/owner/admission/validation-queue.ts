@@ -68,8 +68,8 @@ export class IncomingCommand extends Waiter implements Taken {
   }
 
   /**
-   * Forwards the caller's request to persist the command (`keep`) to `handle`. If the caller has already made that
-   * request, it is forwarded immediately.
+   * Makes `handle` responsible for the command. If the caller asks for the command to be persisted (`keep`), that
+   * request is passed on to `handle`. A request that was already made is passed on immediately.
    */
   delegateTo(handle: Taken): void {
     this.#delegate = handle

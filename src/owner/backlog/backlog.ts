@@ -70,8 +70,8 @@ export class Backlog {
   /** The number of commands that are being spilled to home: they are not persisted yet, and are not in the ready queue either. */
   #spilling = 0
   /**
-   * The position of the first suspect that is waiting to be persisted. The suspect's key is not blocked yet, so no
-   * later command may enter a batch.
+   * The position of the first suspect that is waiting to be persisted in home. Until then, the suspect's key is not
+   * blocked, and later commands of that key could overtake it. So no command with a higher position may enter a batch.
    */
   #firstSuspectPosition = Number.POSITIVE_INFINITY
   /** The commands of the most recent batch, and the commands that were most recently passed to home to be persisted. */
@@ -159,8 +159,8 @@ export class Backlog {
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     if (this.callers.closed !== null) throw this.callers.closed
     const { again, patient, prompt, input } = message
-    // A resent command is never refused, and never joins the commands of bulk requests that are queued until there is capacity.
-    // It may already have been applied, and it is older than all of those commands.
+    // A resent command is never refused, because it may already have been applied. It also skips the queue in which the commands
+    // of bulk requests wait for capacity, because it is older than all of them.
     const refusal = again ? null : this.#refusal(checked.key, input.length)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? overloadError
@@ -211,8 +211,9 @@ export class Backlog {
   #admit(command: CommandState): void {
     const { suspect, input } = command.entry
     this.admission.callers += 1
-    // A command from the command queue stays in memory instead of being stored in home. After a crash the queue redelivers it,
-    // and it must not end up behind a later command that is stored in home.
+    // A command from the command queue stays in memory instead of being stored in home. If only some of these commands were
+    // stored, a crash could change their order: the queue would redeliver an earlier command after a later one was read from
+    // home.
     if (!suspect && (command.delivered || (!this.#hasUnread && this.#ready.hasCapacity(input.length)))) {
       this.#push(command)
       if (command.persistRequested) this.#toPersist.push(command)
@@ -262,7 +263,8 @@ export class Backlog {
       this.#toPersist.push(command)
       this.wake()
     } else if (stage === 'over') {
-      // Home stores another command with the same id, and this caller has been waiting for the outcome of that command.
+      // This command was dropped as a duplicate of a command that home already stores. Its caller has been waiting for the
+      // outcome of the stored command.
       if (caller !== null && this.callers.removeWaiter(entry.id, caller)) caller.kept()
     } else if (inHome) this.#replyOrAwaitOutcome(command)
   }

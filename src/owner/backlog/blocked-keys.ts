@@ -238,8 +238,8 @@ export function listBlockedKeys(blocked: Iterable<BlockedKeyInfo>): BlockedKey[]
 }
 
 /**
- * Selects which parked commands of the due keys go into one batch. A suspect runs alone, and only when no other command
- * can be selected. The later commands of a suspect's key wait.
+ * Selects the parked commands for one batch, from the blocked keys whose retry is due. A suspect runs alone, and only
+ * when no other command can be selected. The later commands of a suspect's key wait.
  */
 export function chooseParked(entries: readonly Entry[]): readonly Entry[] {
   const behindSuspects = new Set<string>()

@@ -9,8 +9,8 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 export type Reply = Settled | HeadraceError | 'kept'
 
 /**
- * Ensures that a caller receives at most one reply. Sending a reply, or handing the caller over to another object,
- * removes the caller from the waiter. Any later reply finds no caller and does nothing.
+ * Holds a command's caller, and ensures that the caller receives at most one reply. Sending a reply, or handing the
+ * caller over to another object, clears the reference to the caller. Any later reply finds no caller and does nothing.
  */
 export class Waiter {
   #caller: Caller | null
@@ -24,14 +24,14 @@ export class Waiter {
     return this.#caller
   }
 
-  /** Removes the caller from this waiter and returns it, so that it can be handed over to another object. */
+  /** Removes the command's caller from this pending reply and returns the caller, so that another object can send the reply. */
   detachCaller(): Caller | null {
     const caller = this.#caller
     this.#caller = null
     return caller
   }
 
-  /** Sends the reply to the caller. Returns false if the caller is no longer waiting here. */
+  /** Sends the reply to the caller. Returns false if the caller has already received a reply, or was handed over to another object. */
   sendReply(reply: Reply): boolean {
     const caller = this.detachCaller()
     if (caller === null) return false

@@ -107,8 +107,8 @@ export class Redrives {
 
   /**
    * Waits until the previous page (group) of redriven dead letters has been applied. A key that keeps receiving new
-   * commands may have parked commands to apply for a long time. This method waits for such a key only once. After that,
-   * the key only makes later pages smaller.
+   * commands may have parked commands to apply for a long time, so this method waits for each such key only once. After
+   * that, later pages hold one dead letter fewer for each key that still has parked commands to apply.
    */
   async #waitForLastPage(until: number): Promise<void> {
     const isDue = (key: string): boolean => this.#backlog.keyStateOf(key) === 'due'
@@ -196,9 +196,9 @@ class PageSelector {
     if (state !== 'held' && (state !== 'free' || (this.#selectedByKey.get(key) ?? 0) * 2 >= keyParkedMax))
       return `Commands of the key ${JSON.stringify(key)} are parked. The key's dead letters are not redriven until the parked commands are applied.`
     const waiting = admission.inHome + admission.inQueue
-    // Each page of redriven dead letters may use half of the remaining capacity for waiting commands. If a dead letter blocks the
-    // key, its redriven commands stay parked, and successive pages would keep taking half of what is left. Count the waiting
-    // commands twice for such a key to prevent that.
+    // Dead letters are redriven in pages. Each page may use half of the remaining capacity for waiting commands. But if a dead
+    // letter still blocks a key, that key's redriven commands stay parked and never free their capacity. Page after page would
+    // then take half of what is left. To prevent that, count the waiting commands twice for such a key.
     const weight = state === 'held' ? 2 : 1
     const isOverHalf =
       (this.#selected + 1) * 2 > waitingCommandsMax - waiting * weight ||

@@ -31,8 +31,8 @@ export abstract class OutcomeWaiter extends Waiter {
   }
 
   /**
-   * Returns the caller's reply for an outcome that has the caller's id: the outcome itself, or an error if the id was
-   * used with a different input.
+   * Returns the reply to this caller, given a stored outcome for the same command id. The reply is the outcome itself,
+   * or an error if the id was used with a different input.
    */
   replyFor(outcome: StoredOutcome): PendingReply {
     const { entry } = this
@@ -50,8 +50,9 @@ class IdWaiter extends OutcomeWaiter {
 }
 
 /**
- * The caller of a resent command that was refused by validation or by a limit. `owner/admission/validation-queue.ts`
- * counts such callers against a separate limit.
+ * A caller that waits for the outcome of an earlier command, after its resend of that command was refused by validation
+ * or by a limit. Admission control does not count such callers. `owner/admission/validation-queue.ts` limits them
+ * separately.
  */
 class UncountedWaiter extends IdWaiter {
   override get isCounted(): boolean {

@@ -120,8 +120,8 @@ async function applyPart(
   let failed = failures
   let conflicts = 0
   while (remaining.length + failed.length > 0) {
-    // An operator's request may commit while this batch waits for the batch lock. With a home in SQLite files, that commit blocks
-    // the event loop until the disk is done, so announce the wait in the heartbeat.
+    // While this batch waits for its turn to run (`batchLock`), an operator's request may commit. With a home in SQLite files,
+    // that commit blocks the event loop until the disk is done, so announce the wait for the disk in the heartbeat.
     if (!context.home.shared) context.heartbeats.waitsForDisk()
     await batchLock.acquire()
     const { ready, keyBlocked, toPostpone } = classifyCommands(remaining, failed, shared)
@@ -189,8 +189,8 @@ async function applyPart(
       } else {
         if (!backedOff) reportRetry(definition.name, ready.length, 'split', cause)
         const half = Math.ceil(remaining.length / 2)
-        // The batch is split in half. Each failed command is to be parked or to become a dead letter. Commit that result with the
-        // half that contains the command's position, because the result may block the command's key.
+        // The batch is split in half. Each command that has already failed will be parked or become a dead letter, which may
+        // block its key. So commit each failed command with the half whose range of positions includes it.
         const middle = (remaining[half] as Command).entry.position
         const earlier = failed.filter(({ entry }) => entry.position < middle)
         const later = failed.filter(({ entry }) => entry.position >= middle)

@@ -107,9 +107,9 @@ export interface AttemptState extends HandlerContext {
    */
   remainingSegments: (readonly Command[])[]
   /**
-   * Commands that ran before earlier commands of the batch and violated a constraint, together with all later commands
-   * that have the same keys. They are deferred until the rest of the batch has run. They then run in their original
-   * order, so that no command is deferred twice.
+   * The commands that are deferred until the rest of the batch has run. A command is deferred if it violated a
+   * constraint when it ran out of order, ahead of earlier commands of the batch. All later commands with the same key
+   * are deferred too. The deferred commands then run in their original order, so that no command is deferred twice.
    */
   deferred: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }

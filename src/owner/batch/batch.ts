@@ -109,7 +109,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   const { ready, keyBlocked, toPostpone } = plan
   context.stalls.enterPhase('begin')
   crashPoint('apply.before-load')
-  // A home in SQLite files may run a checkpoint first, which blocks the event loop until the disk is done.
+  // If home is a SQLite file, beginning the batch may first run a WAL checkpoint. That blocks the event loop until the disk has
+  // finished writing.
   if (!home.shared) heartbeats.waitsForDisk()
   const mayDefer = plan.mayDefer === true && ready.length > 0 && ready.every(isBatchedWithTables)
   const batch = await home.begin(
@@ -145,8 +146,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     context.stalls.enterPhase('commit')
     const commitStartedAt = performance.now()
     const record = recordOf(context.backlog.position, plan, { results, outcomes, parked: [...parked.values()], retryDecisions })
-    // Do not advance the log's read position past commands whose id already had an outcome. Such a command may be a different
-    // command that reuses the id, which is detected only when its caller gets the reply.
+    // Do not advance the log's read position yet past a command whose id already had an outcome. It may be a different command
+    // that wrongly reuses the id, and that is detected only later, when its caller gets the reply.
     const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
     crashPoint('apply.before-commit')
     const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record })
@@ -239,8 +240,8 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
     }
   }
   const stillFailed: Command[] = []
-  // The keys that are no longer blocked by their failed command, because home already knew that command's id and the failure was
-  // discarded. The commands that were held back behind the failed command must block these keys instead.
+  // The keys whose failed command turned out to be a duplicate: home already knew its id. That failure is discarded, so it does
+  // not block the key. The commands that were held back behind the duplicate must now block the key themselves.
   const unblocked = new Set<string>()
   for (const retryDecision of failed) {
     classify(retryDecision.command, stillFailed)

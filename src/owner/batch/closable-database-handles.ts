@@ -1,13 +1,14 @@
 /**
- * Wraps the database handles that a `run` handler receives, so that they can be closed when its command is rolled back.
+ * Wraps the database handles that a command's `run` handler receives, so that they can be closed when the command is
+ * rolled back.
  *
  * If one of two functions under Promise.all throws, the other function continues. Its statements would run after the
  * rollback to the savepoint, and would be committed with the batch. So the handles of a command are closed before its
  * rollback, and the next command gets new handles.
  *
- * A closed handle still allows plain reads. Such a read may no longer be awaited, so rejecting it would terminate the
- * process. The rollback waits for calls that are in flight, so after a limited number of late reads, further reads
- * never resolve. That stops a loop of reads.
+ * A closed handle still allows plain reads. It is possible that nothing awaits such a read, so rejecting it could
+ * terminate the process. However, the rollback waits for calls that are in flight, so a loop of reads must be stopped.
+ * After a limited number of late reads, further reads therefore never resolve.
  */
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

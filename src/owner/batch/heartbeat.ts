@@ -40,8 +40,8 @@ export class BatchHeartbeat {
   }
 
   /**
-   * Sends a heartbeat unless an equivalent one was sent recently. Call it before each call into the app's code, with
-   * the timeout of that call.
+   * Sends a heartbeat to the process's supervisor, unless one with the same timeout was sent recently. Call it before
+   * each call into the app's code, with the timeout of that call.
    */
   alive(timeoutMs: number): void {
     if (this.#watch === null) return

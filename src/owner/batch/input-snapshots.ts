@@ -24,16 +24,17 @@ type BorrowedObjects = [object, Content][]
 const originalField = Symbol('as it is')
 
 /**
- * Limits for the snapshot of a command's input, because a validation schema may add anything to an input: the number of
- * items beyond what the input's JSON text could contain, and the nesting depth.
+ * Limits for the snapshot of a command's input. They are needed because a validation schema may add anything to an
+ * input. `addedItemsMax` limits the number of items beyond what the input's JSON text could contain, and `depthMax`
+ * limits the nesting depth.
  */
 const addedItemsMax = 16_384
 const depthMax = 256
 
 /**
- * The objects in command inputs that contain more than `smallItemsMax` items, including nested items. If such an object
- * also appears in another command's input, it must be a constant of the app. It is too large to include in the snapshot
- * that is taken of every input before its handler runs.
+ * The objects in command inputs that contain more than `smallItemsMax` items, including nested items. Each input is
+ * recorded in a snapshot before its handler runs. If one of these objects appears again in another command's input, it
+ * must be a constant of the app. The snapshot then leaves the object out, because it is too large.
  */
 const largeObjects = new WeakSet<object>()
 const smallItemsMax = 512
@@ -80,9 +81,9 @@ export class InputSnapshot {
   }
 
   /**
-   * Also copies every object of the input that contains an already copied object. The input's snapshot normally lists
-   * an object after the object that contains it. An object with two parents may be listed before one of them, so one
-   * reverse pass over the snapshot may not be enough.
+   * Extends `copies` with every object of the command input that contains an already copied object. The input's
+   * snapshot normally lists an object after the object that contains it. An object with two parents may be listed
+   * before one of them, so one reverse pass over the snapshot may not be enough.
    */
   #copyParents(copies: Map<unknown, object>): void {
     const childrenFirst = [...this.#contents].reverse()
@@ -128,7 +129,7 @@ function contentOf(object: object, itemsMax: number): Content | null {
   const names: (string | symbol)[] = Object.getOwnPropertyNames(object)
   for (const symbol of Object.getOwnPropertySymbols(object)) names.push(symbol)
   if (2 * names.length > itemsMax) {
-    // Even listing the properties of such a large object is slow, so leave it out of the input snapshots from now on.
+    // Even listing the properties of a very large object is slow. So from now on, skip this object when taking snapshots of command inputs.
     if (names.length > smallItemsMax) largeObjects.add(object)
     return null
   }

@@ -2,10 +2,10 @@
  * Verifies that decide() does not change the state when it rejects a command.
  *
  * Tracking every change to the state would slow every command, so the batch is checked as a whole. The state is
- * serialized before the first decision. If a command was rejected, only the accepted commands are decided again on that
- * copy, and the two final states must be equal. Only if they differ is each rejected command checked individually, to
- * find the command that changed the state. The cost is one serialization per batch, and a second pass over batches with
- * rejections.
+ * serialized before the first call of decide(). If a command was rejected, decide() runs again on that copy for the
+ * accepted commands only, and the two final states must be equal. If they differ, each rejected command is checked
+ * individually, to find the command that changed the state. The cost is one serialization per batch, and a second pass
+ * over batches with rejections.
  *
  * A state that cannot be cloned, because it has functions or private fields, is not checked. A decide() that uses a
  * clock or randomness produces different final states from the same start. It is then checked one rejection at a time,
@@ -46,8 +46,8 @@ export function impureRejections(
     if (end?.equals(serialize(replayed)) === true) return []
     if (isDeepStrictEqual(replayed, after)) return []
   } catch {
-    // The deserialized copy of the state has lost its prototypes, so decide() may throw on it. The code below, which checks
-    // whether each rejected command changed the state, then fails in the same way and reports nothing.
+    // Ignore the error. The deserialized copy of the state has lost its prototypes, so the app's decide() may throw on it. In
+    // that case decide() also throws in `findImpure` below, which then reports no rejected command as having changed the state.
   }
   return findImpure(deserialize(before), accepted, decide)
 }

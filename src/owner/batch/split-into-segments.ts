@@ -22,7 +22,10 @@ const kindOf = (command: Command): string => (isBatchedWithTables(command) ? '' 
 
 export function segmentsOf(commands: readonly Command[]): Command[][] {
   const segments: Command[][] = []
-  /** For each kind of command, the indexes of the segments (groups of commands) of that kind. */
+  /**
+   * A batch is divided into segments, which are groups of commands of one kind (see `kindOf`). This maps each kind to
+   * the indexes of its segments.
+   */
   const indexesByKind = new Map<string, number[]>()
   const lastOfKey = new Map<string, number>()
   for (const item of commands) {

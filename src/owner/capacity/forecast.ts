@@ -17,8 +17,9 @@ const spanMs = 600_000
 const spanCount = 3
 export const recentMs = spanCount * spanMs
 /**
- * The forecast compares the recent command rate with the rate one outcome retention period ago. If their ratio is at
- * most this factor, the forecast assumes that the traffic of that period will repeat.
+ * To forecast the number of stored outcomes, the recent command rate is compared with the rate one retention period
+ * ago. If the recent rate is at most this many times the earlier rate, the traffic of the last retention period is
+ * assumed to repeat.
  */
 const repeatsFactorMax = 1.1
 /** The number of future points in time, spread over one outcome TTL, for which the number of stored outcomes is forecast. */
@@ -41,7 +42,7 @@ export class OutcomeForecast {
     this.#ttlSeries = new TimeSeries(outcomeTtlMs + recentMs, now, 0)
   }
 
-  /** Records a sample. `decided` is the total number of outcomes that this owner has produced. */
+  /** Records a sample for measuring the rate of outcomes. `decided` is the total number of outcomes that this owner has produced. */
   record(now: number, decided: number): void {
     this.#ageMs = now - this.#startedAt
     this.#recentSeries.record(now, decided)

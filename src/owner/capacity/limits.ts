@@ -31,7 +31,7 @@ export interface Usage {
   readonly warnsFrom: number
   /** The number of stored outcomes at which this resource, such as disk space, runs out. Set only for a resource that outcomes consume. */
   readonly outcomesAtMax?: number
-  /** The time until the resource reaches its limit even if no further outcomes are stored, in milliseconds. */
+  /** The time until a resource, such as disk space, runs out even if no further outcomes are stored, in milliseconds. */
   readonly reachedInMs?: number
 }
 

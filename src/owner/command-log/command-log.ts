@@ -59,9 +59,9 @@ export class CommandLog {
   #problemSince: number | null = null
   #isBackingOff = false
   /**
-   * The log has finished redelivering the messages that it delivered before this time. This is a delayed copy of the
-   * log reader's `settledAt`. A value is copied only after home has committed read positions beyond all log entries
-   * that had been read when the value was observed.
+   * Messages that the log first delivered before this time will not be redelivered any more. The log reader reports
+   * this time as `settledAt`, and it is copied here with a delay. The copy waits until home has committed the read
+   * positions of all entries that had been read when the time was reported.
    */
   #settledAt: number | null = null
   #settling: { readonly at: number; readonly serial: number } | null = null
@@ -71,8 +71,9 @@ export class CommandLog {
   #readSerial = 0
 
   /**
-   * Starts reading the log. If `isFirstStart` is true, an operator sees a failed start, so this throws permanent
-   * errors, and any error of a log that has never been reached. Other errors are retried in the background.
+   * Starts reading the log. Errors are normally retried in the background. If `isFirstStart` is true, an operator is
+   * there to see a failed start, so two kinds of error are thrown instead: permanent errors, and any error from a log
+   * that has never been reached.
    */
   static async open(engine: LogEngine, dependencies: CommandLogDependencies, isFirstStart: boolean): Promise<CommandLog> {
     const storedPositions = await dependencies.home.positions()

@@ -86,7 +86,10 @@ export class LogEventPublisher {
     }
   }
 
-  /** Closes all writers. A page that is in flight may still be published, and the next owner then finds its receipt. */
+  /**
+   * Closes all writers that publish to the log. A page of events that is in flight may still be published, and the next
+   * owner then finds its receipt.
+   */
   close(): Promise<void> {
     return this.#lifetime.close(() =>
       Promise.allSettled([...this.#topicWriters.values()].map(async (topicWriter) => (await topicWriter).writer.close())),
@@ -151,9 +154,9 @@ export class LogEventPublisher {
 const logEventOf = ({ key, id, headers, body }: QueuedEvent): LogEvent => ({ key, id, headers: JSON.parse(headers), body })
 
 /**
- * Returns those of the given events that the last receipt lists as published, and removes them from the in-memory copy
- * of the receipt. The receipt's last event is always sent last, so the copy is discarded once that event has been among
- * the given events.
+ * Returns the events in `events` that the last receipt lists as already published, and removes them from the in-memory
+ * copy of that receipt. The copy is discarded once the receipt's last event has been seen, because that event is always
+ * sent after the receipt's other events.
  */
 function takeAlreadyPublished(topicWriter: TopicWriter, events: readonly QueuedEvent[]): QueuedEvent[] {
   const { published } = topicWriter

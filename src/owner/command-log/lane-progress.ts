@@ -24,8 +24,8 @@ export interface TrackedEntry {
 export interface LogRecord<Passed = void> {
   readonly record: Pick<BatchRecord, 'positions' | 'setAside'>
   /**
-   * Call this when the commit that stores this progress in reading the log is on disk, and before requesting the
-   * progress (`LogRecord`) for the next commit.
+   * Call this once home's commit of these read positions and dead events is on disk. It must be called before the
+   * `LogRecord` for the next commit is requested.
    */
   committed(): Passed
 }
@@ -68,8 +68,8 @@ export class LaneProgress {
   }
 
   /**
-   * The serial number of the first log entry that the read positions stored in home have not passed yet. These
-   * positions are past all earlier entries.
+   * The serial number of the first log entry that is not yet recorded in home as consumed. All earlier entries are
+   * recorded as consumed.
    */
   get firstSerial(): number {
     let first = this.serial + 1

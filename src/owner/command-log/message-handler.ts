@@ -1,11 +1,11 @@
 /**
  * Handles each message that is read from a command log:
  *
- *   a valid command           is added to the backlog when there is capacity
- *   validation fails for      is retried for a limited time; later messages of its lane
- *   a transient reason        (such as a Kafka partition) wait behind it
- *   a refused duplicate       is done, if home has the same command or its outcome
- *   not a valid command       is done, and becomes a dead event
+ * - A valid command is added to the backlog when there is capacity.
+ * - If validation fails for a transient reason, it is retried for a limited time. Later messages of the same lane (such
+ *   as a Kafka partition) wait behind the message.
+ * - A refused command is skipped as a duplicate if home already has the same command or its outcome.
+ * - Any other message that is not a valid command becomes a dead event, and reading continues.
  *
  * At most two batches of log messages are in memory: one batch is applied while the next is collected. So an HTTP
  * caller never waits behind a large backlog in the log.
@@ -30,8 +30,8 @@ import type { LaneProgress, TrackedEntry } from './lane-progress.ts'
 import { commandOf, deadEventOf } from './message.ts'
 
 /**
- * Log messages whose validation has failed wait for a retry. When their total size exceeds this many bytes, the owner
- * stops reading the lanes that they came from.
+ * Messages from the log wait for a retry if their validation has failed. When the total size of these messages exceeds
+ * this many bytes, the owner stops reading the lanes that they came from.
  */
 const pauseBytesMin = 1024 ** 2
 /**
@@ -166,9 +166,10 @@ export class LogIntake {
   }
 
   /**
-   * Describes the limit that stops the owner from reading commands from the log even though memory has capacity, or
-   * null. These limits also refuse other callers. Invalid messages may use only half of deadEventsMax, which leaves the
-   * other half for the app's events.
+   * Describes the limit that stops the owner from reading commands from the log even though memory has capacity.
+   * Returns null if no such limit is reached. Commands from other sources are also refused at these limits. Invalid
+   * messages may use only half of the limit on dead events (`deadEventsMax`), which leaves the other half for the app's
+   * events.
    */
   get #blockedReason(): string | null {
     const { backlog, lanes, retainsOutcomes } = this.#dependencies

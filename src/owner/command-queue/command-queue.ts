@@ -66,9 +66,9 @@ export class CommandQueue {
   readonly #partitions: CommandPartition[]
   readonly #sharedPartition: SharedPartition
   readonly #inFlight: InFlightCommands
-  /** Null if no other node can become the owner of home. */
+  /** Checks that this node still owns home. Null if no other node can become the owner. */
   readonly #ownershipCheck: OwnershipCheck | null
-  /** Closed when the owner stops consuming from the queue. */
+  /** This `Lifetime` object is closed when the owner stops consuming from the command queue. */
   readonly #lifetime = new Lifetime()
   /** True once the warning has been logged that another process holds partitions of the command topic. */
   #hasWarnedOfForeignLease = false
@@ -78,7 +78,7 @@ export class CommandQueue {
    * succeeded and none is in flight.
    */
   #pollFailure: string | null = null
-  /** The kind of storage fault that made the last depth poll fail, or null. */
+  /** The kind of storage fault that made the last query for the command queue's depth fail, or null. */
   #pollFault: StorageFault | null = null
   #polledAt = Number.NEGATIVE_INFINITY
   /** The number of messages in each partition at the last successful poll. */

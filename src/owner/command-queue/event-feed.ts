@@ -15,7 +15,7 @@ const readCharactersMax = 4 * 1024 ** 2
 /** The maximum number of events that one topic buffers in memory, and the maximum length of their bodies in total, in characters. */
 const bufferEventsMax = 1_000
 const bufferCharactersMax = 4 * 1024 ** 2
-/** The maximum number of events that are skipped in one call to home. */
+/** The maximum number of events that one call to home skips when it scans past the events of topics whose in-memory buffers are full. */
 const skipMax = 10_000
 
 export type EventHome = Pick<Home, 'events' | 'skipEvents' | 'deleteEvents' | 'markEvents' | 'isOwned'>
@@ -52,8 +52,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   #hasBacklog = false
 
   /**
-   * If `fullPages` is true, one read from home can return all events that are published together as one page. It is set
-   * when events go to a log, where each page costs a transaction.
+   * If `fullPages` is true, one read from home is large enough to fill a page (the events that are published together).
+   * `fullPages` is set when events go to a log, where each page costs a transaction.
    */
   constructor(home: EventHome, declared: ReadonlySet<string>, onCountChange: EventCountListener, fullPages = false) {
     this.#readLimit = fullPages ? bufferEventsMax : defaultReadMax
@@ -108,8 +108,8 @@ export class EventFeed implements Feed<QueuedEvent> {
     const limit = this.#readMax
     const events = await this.#readAfter(this.#lastRead)
     this.#hasBacklog = events.length === limit
-    // Redrive dead events whose topic was unknown and is now declared again, before any later event of that topic is buffered.
-    // The next read from home returns these events again.
+    // Some events became dead events because their topic was unknown. If that topic is now declared again, redrive them before
+    // any later event of the topic is buffered. The next read from home returns these events again.
     const declaredAgain = events.filter(({ topic, refusal }) => refusal?.code === 'topic-unknown' && this.#declared.has(topic))
     if (declaredAgain.length > 0) await this.redrive(declaredAgain)
     else

@@ -157,8 +157,8 @@ export class InFlightCommands {
     const { home, callers, retryBaseMs, retryMaxMs, stopped } = this.#context
     for (let failures = 0; this.#duplicateIds.size > 0 && !stopped.aborted; ) {
       const ids = [...this.#duplicateIds].slice(0, lookupIdsMax)
-      // Remove the ids from the set of reported duplicates before looking them up in home. An id that is reported as a duplicate
-      // again during the lookup needs another lookup.
+      // Remove the ids from the set of pending lookups before querying home, not afterwards. If the queue reports an id as a
+      // duplicate again during the query, the id then stays in the set and gets another lookup.
       for (const id of ids) this.#duplicateIds.delete(id)
       try {
         // Look for the id among home's waiting commands first and among its outcomes second, because a command moves in that

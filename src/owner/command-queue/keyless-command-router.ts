@@ -1,7 +1,7 @@
 /**
- * Consumes the commands that other programs published without a key. These commands arrive in the topic's shared
- * partition, and are moved to the partition of their key in order of arrival. The key of a command is known only after
- * validation.
+ * Consumes the commands that other programs published without a message key. These commands arrive in the topic's
+ * shared partition. Each command's own key is known only after validation. The commands are then moved, in order of
+ * arrival, to the partitions for their command keys.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../queue/contract.ts'
@@ -59,7 +59,7 @@ export class SharedPartition {
         const lease = await topic.lease({ group: commandGroup, partition: sharedPartition, ttlMs })
         if (lease !== null) await this.#takeFrom(lease, () => (failures = 0))
       } catch {
-        // The consumers of the other partitions already report that the queue is unavailable.
+        // Ignore the error, because the consumers of the other partitions already report that the queue is unavailable.
       }
       await pause(backoffMs(failures, retryBaseMs, retryMaxMs), this.#lifetime.signal)
     }
@@ -110,14 +110,15 @@ export class SharedPartition {
     }
   }
   /**
-   * Tries to admit a message from the command queue. Returns false if the message cannot be admitted at the moment and
-   * should no longer block later messages.
+   * Tries to admit a message from the command queue, and retries on failure. Returns false if messages with this
+   * command name have been failing for too long. The caller then returns the message to the queue, so that it does not
+   * block later messages.
    */
   async #tryAdmit(message: QueueMessage, delivery: Delivery, sameCommand: QueueMessage | undefined): Promise<boolean> {
     const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
     const type = message.headers['type']
-    // Forget old validation failures of this command name. A message that was returned to the queue would have been redelivered
-    // by now, so the outage that caused those failures has ended.
+    // Forget the validation failures of this command name if the last one is old. A message that failed validation is redelivered
+    // within this time, so a continuing outage would have caused a newer failure.
     if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
     for (let failures = 0; !delivery.signal.aborted; failures++) {
       try {

@@ -2,9 +2,9 @@
  * Handles each message that the command queue delivers:
  *
  *   a valid command        is added to the backlog
- *   has no partition       is first moved to the partition of its key
+ *   has no message key     is first moved to the partition of its command's key
  *   validation fails       is retried for a limited time, because the failure may be transient
- *   a refused duplicate    is acknowledged if home has the same command or its outcome
+ *   a refused duplicate    is acknowledged if home already has the same command or its outcome
  *   not a command          is moved to the dead letters of the queue
  */
 import type { Definition } from '../../app/definition.ts'
@@ -112,8 +112,8 @@ export class Intake {
   }
 
   /**
-   * Validates a message without adding it to the backlog. If the message is valid, records that validation works for
-   * its command. Implements `CommandPartitionContext.probe`.
+   * Tests whether validation works, by validating a queue message without admitting its command. If the message is
+   * valid, records a successful validation for the command's name. Implements `CommandPartitionContext.probe`.
    */
   async probe(message: QueueMessage): Promise<void> {
     try {
@@ -135,8 +135,8 @@ export class Intake {
     }
     const { id, key } = checked
     this.#inFlight.begin(id, checked.digest)
-    // A command that was published to the wrong partition is applied without being moved. Waiting for capacity in the correct
-    // partition would keep the partition that now holds the command from draining.
+    // A command that was published to the wrong partition is applied without being moved. A move might have to wait for capacity
+    // in the correct partition, and the wrong partition could not drain during that wait.
     if (message.partition < 0) {
       const forwarded = this.#forward(message, checked, partitionOfKey(key, this.#topic), delivery)
       return this.#forwarding < forwardingMax ? null : forwarded
@@ -192,8 +192,8 @@ export class Intake {
     const accepted = acceptedCommandOf(message, command)
     if (this.#lifetime.isClosed) return delivery.leave()
     if (accepted === null) {
-      // Later messages proceed while home is checked for an earlier copy of this refused command, so that many invalid messages
-      // share one lookup.
+      // Check in the background whether home has an earlier copy of this refused command. Later messages proceed in the meantime,
+      // so many invalid messages can share one lookup.
       const deadLettering = this.#deadLetterUnlessResend(message, command, refusal, delivery)
       return this.#lookupBytes < lookupBytesMax ? detach(deadLettering) : deadLettering
     }

@@ -61,7 +61,8 @@ export class OwnershipCheck {
   }
 
   #tick(): void {
-    // A commit also counts as a response from home, because the batches may be using the only available session.
+    // A committed batch also proves that home is responsive. The periodic ownership check may get no response merely because the
+    // batches are using the only available database session.
     if (this.#home.batch !== this.#lastBatch) this.#missedPolls = 0
     this.#lastBatch = this.#home.batch
     this.#missedPolls += 1

@@ -137,7 +137,7 @@ interface LeaseSession {
 
 export class CommandPartition {
   readonly #context: CommandPartitionContext
-  /** This lifetime ends when the owner stops fetching messages from the partition. */
+  /** Signals, by ending, that the owner has stopped fetching messages from this partition of the command queue. */
   readonly #lifetime = new Lifetime()
   /** This lifetime ends when `close` stops waiting for the delivered messages to finish. */
   readonly #draining = new Lifetime()
@@ -156,9 +156,10 @@ export class CommandPartition {
   }
 
   /**
-   * Returns true if the queue partition may contain a command with this id, in one of two cases: the command was
-   * accepted before this owner acquired its current lease on the partition, or the command's validation is being
-   * retried.
+   * Returns true if the queue partition may contain a command with this id that is in one of two situations:
+   *
+   * - The command was accepted before this owner acquired its current lease on the partition.
+   * - The command's validation is being retried.
    */
   mayContain(id: string): boolean {
     return this.#session === null || !this.#settled || this.#session.deferred.has(id)
@@ -270,9 +271,9 @@ export class CommandPartition {
       const free =
         session.deferred.bytes > deferredBytesMax ? 0 : Math.min(freeCapacity(), takeMessagesMax, unfinishedMax - session.progress.span)
       if (free <= 0) {
-        // While home is full, no messages may be fetched for hours. So check here too whether the queue has delivered all
-        // messages that predate the current lease on the partition. Waiting `settlingWaitMs` after the last fetch gives the
-        // engine time to count the messages that it was sending.
+        // Check whether the queue has delivered all messages that predate the current lease on the partition. This check normally
+        // follows a fetch, but while home is full there may be no fetch for hours. Waiting `settlingWaitMs` after the last fetch
+        // gives the engine time to count the messages that it was sending.
         if (performance.now() - takenAt >= settlingWaitMs) this.#updateSettled(session, 0)
         await pause(capacityPollMs, ended)
         continue

@@ -1,6 +1,6 @@
 /**
- * Identifies messages of the command queue to the supervisor of the owner process. A message that crashes the process
- * would be redelivered forever unless the next owner can recognise it.
+ * Tells the supervisor of the owner process which messages of the command queue the owner is processing. A message that
+ * crashes the process would be redelivered forever unless the next owner can recognise it.
  */
 import { hash53 } from '../../std/hash.ts'
 

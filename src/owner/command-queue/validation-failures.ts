@@ -15,7 +15,10 @@ const failingMsMax = 60_000
 interface CommandValidations {
   /** The number of commands with this name that have passed validation since the first such command failed it. */
   passed: number
-  /** The time since which every validation has failed, on the monotonic clock. Null if the last validation succeeded. */
+  /**
+   * The time since which every command with this name has failed validation, on the monotonic clock. Null if the last
+   * validation succeeded.
+   */
   failingSince: number | null
   /** The time of the most recent failure. */
   failedAt: number

@@ -5,8 +5,8 @@ import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import type { CommandCost, Fallback, RecentCosts } from './handler-time-accounting.ts'
 
 /**
- * The maximum number of commands that the text of a cost finding in `headrace doctor` names. The details of the
- * `commands` finding list all commands.
+ * When `headrace doctor` reports the cost of commands, its text lists at most this many command names. The full list is
+ * in the details of the finding called `commands`.
  */
 const namedMax = 3
 /**

@@ -1,6 +1,6 @@
 /**
- * Stores the command costs of the last minute for `headrace doctor`, and reports the costs of each batch attempt to the
- * metrics and the log.
+ * Stores what commands have cost in the last minute (time, database round trips and fallbacks) for `headrace doctor`.
+ * Also reports the costs of each batch attempt to the metrics and the logger.
  */
 import { publish } from '../../std/diagnostics.ts'
 import { explainFallback } from './cost-diagnostics.ts'

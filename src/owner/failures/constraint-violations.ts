@@ -26,9 +26,9 @@ import { outcomeOf } from '../outcome.ts'
  */
 const guardedBatches = 16
 /**
- * After a constraint violation, a group with more commands than this is split in half, instead of at the command whose
- * input has the refused value. Otherwise, if every command were refused, each split would remove only one command and
- * rerun all the rest.
+ * After a constraint violation, a group of commands is normally split at the command whose input has the refused value.
+ * A group with more commands than this is split in half instead. Otherwise, if every command were refused, each split
+ * would remove only one command and rerun all the rest.
  */
 const searchedCommandsMax = 64
 /**
@@ -67,9 +67,9 @@ export class ConstraintViolations {
   }
 
   /**
-   * Makes commands with these names run under a savepoint in the next batches. `violation` is null if the cause is a
-   * handler that threw, and not a constraint violation. Returns false if all of the names already ran under a
-   * savepoint.
+   * Makes commands with the same names as these failed commands run under a savepoint in the next batches. `violation`
+   * is the constraint violation that caused the failure, or null if a handler threw. Returns false if all of the names
+   * already ran under a savepoint.
    */
   guard(commands: readonly Command[], violation: Violation | null): boolean {
     const before = this.#guarded.size
@@ -107,8 +107,9 @@ export function readsSnapshot({ definition }: Command): boolean {
 }
 
 /**
- * Splits a group of commands that the database refused, preserving their order. Isolates the first command whose input
- * contains the refused value, or otherwise splits the group in half.
+ * Splits a group of commands after the database has refused their data, preserving their order. If a command's input
+ * contains the value that the database's error names, the first such command is isolated. Otherwise the group is split
+ * in half.
  */
 export function splitAtViolation(commands: readonly Command[], { value }: Violation): (readonly Command[])[] {
   const at = value === null || commands.length > searchedCommandsMax ? -1 : indexOfValue(value, commands)

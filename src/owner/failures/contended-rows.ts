@@ -33,8 +33,8 @@ export function contendedRowsOf(error: HeadraceError): ContendedRows {
 function rowsOfCall({ method, args }: HandlerCall): Omit<ContendedRows, 'database'> {
   if (method === 'sql') return rowsOfStatement(args[0] as readonly string[], args.slice(1) as SqlValue[])
   const [table, by, list] = args as [string, string | readonly string[], readonly unknown[]]
-  // A blocked insert waits for the parent row of a foreign key or for another transaction's uncommitted row, and the arguments of
-  // `insertMany` identify neither row.
+  // The rows that block an insert cannot be determined from the arguments of `insertMany`. An insert waits for the parent row of
+  // a foreign key, or for another transaction's uncommitted row.
   if (method === 'insertMany') return { table, rows: null }
   const key = typeof by === 'string' ? [by] : by
   const takesKeys = method === 'selectIn' || method === 'deleteIn'
@@ -79,8 +79,8 @@ const matchLockingSelect = (text: string): RegExpExecArray | null =>
 const expectedKeywordCount = (text: string): number => (/^update/i.test(text) ? 1 : /^delete/i.test(text) ? 2 : 3)
 
 /**
- * The maximum number of one statement's rows that are read to compute a digest of their contents, which shows whether
- * locked rows are changing.
+ * To detect whether the locked rows that a statement needs are changing, their contents are read and hashed. This is
+ * the maximum number of rows that are read per statement.
  */
 const digestRowsMax = 100
 

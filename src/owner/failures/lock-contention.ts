@@ -36,8 +36,8 @@ const shortWaitMs = 10
 const backOffPeriodMs = 1_000
 /**
  * The timeout with which a batch deliberately waits for rows that another program has locked, in milliseconds. After
- * `missesMin` failed waits, a handler or commit may wait longer: up to the handler's timeout, but at most
- * `changingRowsWaitMs.several`.
+ * `missesMin` failed waits, a handler or commit may wait longer, up to the handler's timeout. That longer wait never
+ * exceeds the lock timeout for several rows (`changingRowsWaitMs.several`).
  */
 const lockWaitMs = 125
 const missesMin = 2
@@ -48,21 +48,21 @@ const missesMin = 2
  */
 const changingRowsWaitMs = { one: 2_000, several: 800 }
 /**
- * After a batch has waited for row locks, no further lock wait is allowed for the time waited multiplied by this
- * factor. For rows that are not observed to change, the factor doubles with each consecutive failed wait, up to
- * `cooldownFactorMax`.
+ * After a batch has waited for row locks, a cooldown follows, in which no further lock wait is allowed. The cooldown
+ * lasts this many times as long as the wait. If the locked rows are not seen to change, the factor doubles with each
+ * consecutive failed wait, up to `cooldownFactorMax`.
  */
 const cooldownFactor = 3
 const cooldownFactorMax = 64
 /**
- * A wait for row locks is followed by a cooldown, in which no further lock wait is allowed. This many milliseconds of
- * the wait do not count towards the cooldown, because splitting the batch and postponing its keys would take just as
- * long.
+ * A wait for row locks is followed by a cooldown, in which no further lock wait is allowed. The cooldown grows with the
+ * duration of the wait, but this many milliseconds are not counted. The alternative to waiting, which is to split the
+ * batch and postpone its keys, would take that long too.
  */
 const cooldownExemptMs = { perKey: 2 * shortWaitMs, max: 250 }
 /**
- * If all commands have had the same key for this many milliseconds, their waits for row locks delay no other key. No
- * cooldown between those waits is then needed.
+ * If all commands have had the same key for this many milliseconds, their waits for row locks delay no other key. The
+ * usual pause between two lock waits is then not needed.
  */
 const singleKeyMs = 5_000
 /**
@@ -90,13 +90,14 @@ interface LockRequest {
 interface Attempt {
   readonly requests: Map<string, LockRequest>
   /**
-   * The planned waits for row locks that this attempt of the batch skips, because lock waits are suspended for a while
-   * after an earlier wait. A skipped wait is planned again if the commands of its key again fail to lock their rows.
+   * The waits for row locks that were planned for this attempt of the batch, but are skipped. They are skipped because
+   * a batch has waited recently, and a pause must follow each wait. Each wait belongs to a command key, and is planned
+   * again if that key's commands fail to lock their rows again.
    */
   readonly deferredRequests: Map<string, LockRequest>
   /**
-   * True if this attempt of the batch is to let a handler wait for rows that other transactions have locked, and that
-   * handler has not run yet.
+   * True if this attempt of the batch allows one handler to wait for rows that other transactions have locked. Becomes
+   * false when that handler starts.
    */
   isHandlerDue: boolean
   /**
@@ -182,7 +183,10 @@ export class LockContention {
     return this.#attempt.waitingSince !== null
   }
 
-  /** True if the current attempt of the batch did not wait for rows that other transactions have locked, and the next attempt may do so. */
+  /**
+   * True if the batch's next attempt may wait for rows that other transactions have locked. Always false if the current
+   * attempt has already waited for such rows.
+   */
   get mayWaitForLocks(): boolean {
     return this.#attempt.requests.size === 0 && !this.#isCoolingDown
   }
@@ -257,8 +261,8 @@ export class LockContention {
     const atCommit = isLockedAtCommit(conflict)
     for (const { entry } of commands) {
       const previous = this.#attempt.requests.get(entry.key)
-      // This batch attempt began by locking the rows that caused the previous lock conflict. The new conflict therefore comes
-      // from a trigger, a foreign key, or a second contended row.
+      // Detect that locking rows in advance did not help. This batch attempt first locked the rows that caused the previous lock
+      // conflict, and still hit a conflict. The new conflict must come from a trigger, a foreign key, or a second contended row.
       const wasNotEnough =
         this.#attempt.hasPrelocked &&
         previous?.first != null &&

@@ -212,8 +212,8 @@ export class Outage {
     const { home } = this.#context
     if (unavailable !== null && !isReadOnlyTransactionError(error)) return false
     if (!wasCalled || !statementErrorCodes.includes(error.code)) return false
-    // If some commands are not yet durable, there is no need to find the command that causes the failure. Such commands are
-    // refused when the retries are exhausted.
+    // If the error does not point to a command and some commands are not yet durable, do not search for a command that causes the
+    // failure. The commands that are not durable are refused anyway when the retries are exhausted.
     if (!mayBeCausedByCommand(error) && !ready.every(({ isDurable }) => isDurable)) return false
     try {
       await (unavailable === null ? home.probe() : home.servers?.find(({ name }) => name === unavailable)?.probeOnce(true))

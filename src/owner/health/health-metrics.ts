@@ -31,7 +31,8 @@ export function ownerHealthMetrics(stalls: Stalls, tenants: TenantCounts, unpark
     const name = `${database} ${table}`
     if (tables.size < namesMax && !tables.has(name)) tables.set(name, { database, table, ms })
   }
-  // After a failure, `work.phase` still names the step of the batch that failed. No commit is in progress during the backoff that follows.
+  // During the backoff after a failure, `work.phase` still names the step of the batch that failed. Do not report that time as a
+  // commit in progress.
   const isCommitting = work !== null && work.failure === null && (work.phase === 'commit' || work.phase === 'keep')
   return {
     batchMs: work?.ms ?? 0,

@@ -6,8 +6,9 @@
  */
 
 /**
- * How long successful health probes are ignored after a write has failed, in milliseconds. The next value applies each
- * time a probe has wrongly indicated a recovery. The last value applies to all further failures.
+ * How long successful health probes are ignored after a write has failed, in milliseconds. Each time that a probe has
+ * wrongly indicated a recovery, the next longer delay in this list is used. The last delay applies to all further
+ * failures.
  */
 const delaysMs = [1_000, 4_000, 16_000, 30_000]
 

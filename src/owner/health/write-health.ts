@@ -43,7 +43,7 @@ export class WriteHealth {
   readonly #probeBackoff = new ProbeBackoff()
   /** The error with which callers are currently refused. Null if callers are not refused. */
   #refusal: HeadraceError | null = null
-  /** The error that reported a full disk. It is cleared when the servers report free space. */
+  /** The error that reported a full disk. It is cleared when the database servers report free space. */
   #diskFullError: HeadraceError | null = null
   #needsProbeWrite = false
   #failure: HeadraceError | null = null

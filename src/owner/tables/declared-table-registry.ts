@@ -1,7 +1,6 @@
 /**
- * Binds the tables that the commands of one segment (a group of table commands from one batch) declare to their
- * databases and schemas. All declarations of a table with the same key columns share one `BoundTable`, and therefore
- * one row cache.
+ * Binds each declared table to its database and schema, for one group of table commands from a batch. All declarations
+ * of a table with the same key columns share one `BoundTable`, and therefore one row cache.
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
@@ -198,7 +197,7 @@ export function spellingOf(columns: readonly string[], row: Row): string {
 
 function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
   if (column === undefined || value === undefined || value === null || value === unknown) return null
-  // A row also gets no id in the row cache if the value of a key column violates a constraint of that column. Otherwise the cache
+  // Also return null if the key value violates a constraint of its column, so that the row is not cached. Otherwise the row cache
   // would hold a row whose key is unknown.
   const stored = column.store(value)
   return stored === unknown || stored === null ? null : column.type.fold(stored)

@@ -38,7 +38,7 @@ export interface Lookup extends ReadCall {
 /** The result of a lookup: a row or null for 'get', a list of rows for 'find', and a number for 'id'. */
 export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
-/** Returns the key under which the row cache stores the id that a command reserved with its nth call of `nextId`. */
+/** Each call of `nextId` reserves a row id, which is stored in the row cache. Returns the cache key for a command's nth call. */
 export const reservationOf = (position: number, nth: number): string => `${position} ${nth}`
 
 export function findLookup(table: BoundTable, where: Row): Lookup {
@@ -48,8 +48,9 @@ export function findLookup(table: BoundTable, where: Row): Lookup {
 }
 
 /**
- * Returns the row's values in these columns, encoded by `idOf` as the lookup key of a `find` by these columns. Returns
- * `undefined` if one of the columns is null, because such a row matches no condition.
+ * Encodes the row's values in the given columns as one string, with `idOf`. A `find` query on these columns matches the
+ * row if its search values have the same encoding. Returns `undefined` if one of the row's values is null, because such
+ * a row matches no condition.
  */
 export function matchIdOf(table: BoundTable, columns: readonly string[], row: PredictedRow | null | undefined): string | null | undefined {
   return row === null || row === undefined || columns.some((name) => row[name] === null) ? undefined : idOf(table, columns, row)
@@ -63,7 +64,7 @@ export function mayMove({ shape }: Write, columns: readonly string[]): boolean {
 
 export const hasUnknown = (row: PredictedRow | null): boolean => row !== null && Object.values(row).includes(unknown)
 
-/** The cached results of `find` calls that filter by the same columns. Each result is complete. */
+/** The cached results of `find` calls that filter by the same columns. Each result contains all rows that match its filter. */
 interface Index {
   readonly columns: readonly string[]
   readonly groups: Map<string, { readonly ids: Set<string>; sorted: readonly PredictedRow[] | null }>
@@ -145,10 +146,12 @@ export class RowCache {
   }
 
   /**
-   * Returns a guess for a frequently written row: the row as the previous segment (group of commands) left it. Guesses
-   * are made only before the current segment's first round trip to the database. A handler that receives a guess must
-   * always run again. But the guess lets the handler continue to its next reads, so that those reads join the first
-   * round trip. Commands that share such a row would have to run again anyway.
+   * Guesses the contents of a frequently written row that has not been read from the database yet. The guess is the row
+   * as the previous group of commands left it. Guesses are made only before the current group's first round trip to the
+   * database.
+   *
+   * A guess lets a handler continue to its next reads, so that those reads join the first round trip. The handler must
+   * then always run again, but commands that share such a row would have to run again anyway.
    */
   guess({ kind, table, id }: Lookup): PredictedRow | undefined {
     const row = this.#hasLoaded || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#cacheOf(table).guesses?.get(id)

@@ -151,7 +151,8 @@ export class TableSegment {
           for (const run of runnable) {
             if (!this.#resume(run)) continue
             resumed.push(run)
-            // Let this handler compute before the next handler resumes, so that heartbeats and costs are attributed to the right command.
+            // Let this handler compute before the next handler resumes, so that heartbeats and the measured running time are
+            // attributed to the right command.
             await nextMicrotask
             if (host.costs.charge([run]) < this.#yieldAt) continue
             stopTimers ??= this.#startTimers(runs)

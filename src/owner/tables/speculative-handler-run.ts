@@ -184,8 +184,8 @@ export class SpeculativeRun extends TableAccess {
   }
 
   /**
-   * Applies the writes that this execution of the handler has buffered to the result of a `find`. Returns null if the
-   * result depends on a row that was not read.
+   * Updates the result of a `find` query, so that it reflects the buffered writes of this execution of the handler.
+   * Returns null if the updated result depends on a row that was not read.
    */
   #withOwnWrites({ table, columns, id }: Lookup, stored: readonly PredictedRow[], own: readonly Write[]): PredictedRow[] | null {
     const rows = new Map<string | null, PredictedRow | null>(stored.map((row) => [idOf(table, table.key, row), row]))

@@ -115,8 +115,8 @@ export abstract class TableAccess {
     if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
     const error = limitError(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
     this.fail(error)
-    // After the handler has exceeded its limit on reads, its reads never settle, which stops a loop that awaits them, even inside
-    // `try`. Only a thrown error stops a synchronous loop.
+    // Once the handler has exceeded its limit on reads, its reads never settle. That stops a loop that awaits the reads, even if
+    // the loop catches errors. A loop that awaits nothing can only be stopped by throwing an error.
     if (isWrite || this.#reads > 2 * readsMax) throw error
   }
 

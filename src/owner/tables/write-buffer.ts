@@ -1,8 +1,8 @@
 /**
- * Buffers the unsent writes of accepted commands, in order. To save statements, the log merges writes to the same row,
- * and moves a write into an earlier statement of the same shape (the same table, method and columns). It does so only
- * if the database cannot observe the difference: the same rows must result, and a write that the database would refuse
- * in its original position must still be refused.
+ * Buffers the unsent writes of accepted commands, in order. To save statements, the buffer merges writes to the same
+ * row, and moves a write into an earlier statement of the same shape (the same table, method and columns). It does so
+ * only if the database cannot observe the difference: the same rows must result, and a write that the database would
+ * refuse in its original position must still be refused.
  */
 import type { Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
@@ -123,8 +123,8 @@ class StatementPlan {
   }
 
   /**
-   * Returns the index of the last statement that must run before this write. `candidate` is the index of the last
-   * statement with the same shape as the write.
+   * Returns the index of the last buffered statement that must run before this write. `candidate` is the index of the
+   * last statement that the write could join, because it has the same table, method and columns.
    */
   #mustFollow({ shape, id }: Write, candidate: number): number {
     if (shape.sideEffectFallback !== null) return this.statements.length - 1

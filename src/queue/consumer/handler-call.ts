@@ -2,7 +2,8 @@
  * One call of a message handler, with a timeout. The call's abort signal is created on first access.
  *
  * If the handler times out, its signal is aborted and the call counts as failed. A handler that ignores the signal runs
- * concurrently with the next attempt. If an inbox guards the database, the late writes of that handler are refused.
+ * concurrently with the next attempt. If the handler writes through an inbox, which applies each message to a database
+ * exactly once, its late writes are refused.
  */
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

@@ -126,8 +126,8 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
   const tick = (): void => {
     lifetime.after(untilNextTickMs(intervalMs), 'busy', tick)
     const now = performance.now()
-    // Remember when the process resumed from a pause, because the next tick of the lease renewal timer may follow immediately,
-    // before the engine could respond.
+    // Remember when the process resumed from a pause, so that the lease is not treated as expired straight away. The next tick of
+    // the lease renewal timer may follow immediately, before the engine has had time to respond.
     if (hasPaused(now)) resumedAt = now
     lastTickAt = now
     if (mayHaveSlept()) isConfirmed = false

@@ -45,9 +45,9 @@ export class PartitionConsumer implements Startable {
   readonly #options: PartitionConsumerOptions
   readonly #lanes = new KeyLanes()
   readonly #prefetcher: Prefetcher
-  /** This lifetime ends when the consumer stops fetching messages and starting handlers for this partition. */
+  /** A cancellation scope that ends when the consumer stops fetching messages and starting handlers for this partition. */
   readonly #fetchLifetime = new Lifetime()
-  /** This lifetime ends when the lease is lost. */
+  /** This `Lifetime` object is closed when the consumer loses its lease on the partition. */
   readonly #leaseLifetime = new Lifetime(partitionLostError)
   readonly #running = new Map<Promise<void>, readonly LaneBatch[]>()
   readonly #calls: LeaseCalls
@@ -292,7 +292,7 @@ export class PartitionConsumer implements Startable {
   }
 
   async #reportResult(taken: readonly LaneBatch[], items: readonly LaneItem[], result: unknown): Promise<void> {
-    // The return value of a batch handler is not stored as the result of any message in the batch.
+    // If the handler processes several messages per call, its return value is not stored as the result of any of these messages.
     const messageResult = this.#options.limits.batch === 1 ? result : undefined
     const reportDone = (): Promise<unknown> =>
       Promise.all(items.map(async ({ statusWriter, crashes }) => statusWriter?.writeDone(messageResult, crashes > 0)))
@@ -339,16 +339,16 @@ export class PartitionConsumer implements Startable {
   }
 
   /**
-   * Backs off while the inbox's database is unavailable, and then retries the messages. The handler's concurrency slot
-   * stays occupied during the backoff. Otherwise, the whole backlog would be attempted against the unavailable
-   * database.
+   * Backs off while the database of the consumer's inbox (its table of processed message ids) is unavailable, and then
+   * retries the messages. The handler's concurrency slot stays occupied during the backoff. Otherwise, the whole
+   * backlog would be attempted against the unavailable database.
    */
   async #waitForDatabase(taken: readonly LaneBatch[], error: HeadraceError): Promise<void> {
     if (this.#outageAttempts === 0) this.#options.onError(error)
     if (!this.isStopped) await this.#calls.backOff(this.#outageAttempts++)
     for (const each of taken) this.#lanes.putBack(each)
-    // Messages that have waited too long for a handler must be returned to the engine at this point. Their next attempt starts
-    // immediately, so the periodic check for overdue messages (`review`) would never find them waiting.
+    // Return the messages that have waited too long for a handler to the engine now. The periodic check for such messages
+    // (`review`) would never find them waiting, because their next attempt would start immediately.
     if (!this.isStopped) this.#prefetcher.putBackOverdue()
     this.#options.dispatcher.markReady(this)
   }

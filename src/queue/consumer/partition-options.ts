@@ -29,8 +29,8 @@ export interface PartitionConsumerOptions {
   readonly stragglers: Stragglers
   readonly random: () => number
   /**
-   * This lifetime ends when the queue engine has been closed. The consumer's timers are useless after that, so they are
-   * cancelled when this lifetime ends.
+   * A scope for timers, which ends when the queue engine has been closed. The consumer's timers are useless after that,
+   * so they are cancelled when this scope ends.
    */
   readonly engineLifetime: Lifetime
   readonly onError: (error: HeadraceError) => void

@@ -69,8 +69,8 @@ const mustRunAlone = ({ isIsolated, interrupted, attempts, crashes, malformed }:
   isIsolated || interrupted || attempts > 0 || crashes > 0 || malformed !== null
 
 /**
- * The maximum number of suspect keys to remember. Above this limit, the oldest suspect key is dropped, and may then
- * fail one more batch.
+ * The maximum number of message keys that are remembered as having failed. The messages of such a key are passed to the
+ * handler one at a time. Above this limit, the oldest key is forgotten, and may then fail one more batch of messages.
  */
 const suspectsMax = 10_000
 

@@ -35,9 +35,9 @@ export interface PrefetcherOptions {
 const takeWaitMs = 5_000
 const takeMessagesMax = 5_000
 /**
- * How long a fetch waits if the previous fetch was empty and no messages are in memory, in milliseconds. The wait is
- * long because the free buffer space does not change while the partition is idle, and every fetch puts load on the
- * engine.
+ * How long a fetch waits for messages while the partition is idle, in milliseconds. Idle means that the previous fetch
+ * was empty and no messages are in memory. The wait is long because every fetch puts load on the engine, and a new
+ * fetch would only request the same number of messages again.
  */
 const idleWaitMs = 3_600_000
 /**
@@ -113,8 +113,9 @@ export class Prefetcher {
           waitMs,
           signal: this.#takeController.signal,
         })
-        // Measure a fetch only if the previous fetch returned as many messages as it requested. Only a fetch that did not have to
-        // wait for new messages shows how long fetching takes, and whether the consumer ran out of messages in the meantime.
+        // Record how long the fetch took, and whether the handlers ran out of messages during it. Do so only if the previous
+        // fetch returned as many messages as it requested. Otherwise this fetch may have waited for new messages to be published,
+        // which would distort both measurements.
         if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, lanes.held === 0)
         wasFull = messages.length === capacity && !isReserved
         isIdle = messages.length === 0 && lanes.held === 0
@@ -203,9 +204,9 @@ export class Prefetcher {
     if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
     this.#onDemandSince = this.#unservedSince
     this.interrupt()
-    // Do not return a message to the queue if a process crash interrupted its last attempt and it already has one recorded crash.
-    // Returning it would record a second crash without running the handler. That must not happen, because the third crash can
-    // turn the message into a dead letter.
+    // Keep a message instead of returning it to the queue if both are true: a process crash interrupted its last attempt, and an
+    // earlier crash is already recorded for it. Returning it would record a second crash without running the handler. A third
+    // crash could then turn the message into a dead letter.
     this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
   }
 

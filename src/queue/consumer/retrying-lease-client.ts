@@ -62,7 +62,10 @@ export class LeaseCalls {
   /** The failed messages whose attempt counts are not yet recorded in the engine. */
   #unrecorded: Tried[] = []
   #recording: Promise<boolean> = Promise.resolve(true)
-  /** Tracks the engine writes that are in flight, such as the records of attempts. Several writes may be in flight at once. */
+  /**
+   * Tracks the writes to the queue engine that are in flight, such as those that store the attempt counts of messages.
+   * Several writes may be in flight at once.
+   */
   readonly #pendingWrites = new Lifetime()
   #reportedCode: string | null = null
 

@@ -2,8 +2,9 @@
  * Defines what a relay (`relay.ts`) requires from a feed. A feed stores messages, durably and in order, until their
  * queue has accepted them. The events in home are a feed, and so is an outbox.
  *
- * A relay reads one page of items at a time. Concurrently, it may make one call at a time for each topic that the page
- * skips. The relay retries a failed call, although that call may already have taken effect.
+ * A relay reads one page of items at a time, and can exclude topics from that read. While the read is in progress, the
+ * relay may make other calls to the feed for the excluded topics, one at a time per topic. The relay retries a failed
+ * call, although that call may already have taken effect.
  */
 
 export interface FeedItem {

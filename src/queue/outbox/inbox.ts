@@ -8,9 +8,9 @@
  *    with an older epoch is refused with 'fenced', even if its consumer has not yet noticed the loss of its lease. The
  *    row is read with a shared lock that is held until the commit. The handlers of one consumer can therefore run
  *    concurrently, and a takeover waits for the handlers that are still running.
- * 2. It inserts a row for the message, identified by the message's id and job. If the row already exists, the message
- *    has been handled, and the handler is not called. If two transactions insert the same row, the unique key lets only
- *    one of them commit.
+ * 2. It inserts a row for the message, identified by the message's id and job (which tells apart messages that reuse an
+ *    id). If the row already exists, the message has been handled, and the handler is not called. If two transactions
+ *    insert the same row, the unique key lets only one of them commit.
  *
  * Messages without a key are not fenced. They have no order to protect, and many consumers handle them concurrently,
  * each with a different epoch.
@@ -18,8 +18,9 @@
  * The handler's changes commit together with the row that records the message as handled. It is therefore harmless if
  * the acknowledgement is lost afterwards.
  *
- * A new consumer first raises the epoch in a separate transaction (`fresh` uses the caller's transaction instead). From
- * then on, all commits of older consumers are visible, and older consumers cannot commit any more.
+ * A new consumer first raises the epoch in a separate transaction (the inbox's `fresh` method uses the caller's
+ * transaction instead). From then on, all commits of older consumers are visible, and older consumers cannot commit any
+ * more.
  *
  * Because the inbox writes first, it detects an unavailable or read-only database before the handler could have caused
  * the problem. The message then waits, and the failure does not count as an attempt.

@@ -1,10 +1,10 @@
 /**
  * Implements a relay's feed on top of the outbox table.
  *
- * A row gets its number when it is inserted, but becomes visible only when its transaction commits. A page therefore
- * never resumes after the last number that was read. Each page reads the first rows that are visible, so a row that
- * commits late is not missed. Only the relay that holds the lease receives rows, and it receives a delayed row only
- * after the delay has passed.
+ * A row gets its number when it is inserted, but becomes visible only when its transaction commits. A read that resumed
+ * after the last number it had seen could therefore miss a row that commits late. So each read starts again at the
+ * first visible row. Only the relay that holds the lease receives rows, and it receives a delayed row only after the
+ * delay has passed.
  *
  * The column `refused` of a dead letter contains the reason as JSON. If the column contains only an error code, an
  * earlier release abandoned the row after a transient error. Such a row is treated as pending.

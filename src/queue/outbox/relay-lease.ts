@@ -75,7 +75,7 @@ export class RelayLease {
   async #isExpired(database: Database, heartbeat: string, untilMs: number, now: number): Promise<boolean> {
     const ageMs = this.#heartbeatAge.observe(heartbeat, now)
     if (ageMs === 0) {
-      // First set the age at which the other relay's heartbeat counts as expired to a full lease period. This default applies if
+      // Start with a default: the other relay's heartbeat expires after a full lease period. This default stays in effect if
       // reading the database's clock fails.
       this.#heartbeatAgeMsMax = this.#ttlMs
       const time = Math.min(Date.now(), await readDatabaseTime(database))

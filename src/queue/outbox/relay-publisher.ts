@@ -50,7 +50,7 @@ export interface SendResult<Item> {
 const appendMessagesMax = queueLimitTable.appendMessagesMax.default
 const appendBytesMax = queueLimitTable.appendBytesMax.default
 
-/** The state that the appender stores for each topic that it has opened. */
+/** The state of each topic that the relay has opened in order to publish to it. */
 interface TopicState {
   /** The open topic. Null if the topic must be reopened before the next append. */
   topic: OpenTopic | null

@@ -105,8 +105,9 @@ export class Relay<Item extends FeedItem> {
   }
 
   /**
-   * The topics that are currently blocked. Omits a topic whose block ended a while ago: if that topic still had pending
-   * items, the relay would have retried it soon after the backoff.
+   * The topics that the relay currently cannot publish to. After a failure, a topic is listed during its backoff and
+   * its retry. It is omitted if its backoff ended a while ago without a retry, because that means that it has no
+   * pending items.
    */
   get blockedTopics(): BlockedTopic[] {
     const now = performance.now()
@@ -172,8 +173,8 @@ export class Relay<Item extends FeedItem> {
   }
 
   /**
-   * Waits until the feed may have items to publish. During the first `pauseMs` milliseconds, the wait can end only if a
-   * topic finishes publishing its current items.
+   * Waits until the feed may have items to publish. During the first `pauseMs` milliseconds, new items do not end the
+   * wait. It can then end only if the relay finishes publishing a topic's current items.
    */
   async #waitForWork(pauseMs: number): Promise<void> {
     const { signal } = this.#lifetime

@@ -54,7 +54,7 @@ const upgradeTimeoutMs = 600_000
 const rowSecurityCheckMs = 5_000
 /**
  * Makes the server cancel the running statement when the client disconnects. This setting is unavailable before
- * PostgreSQL 14 and on Windows, where an upgrade runs to completion instead.
+ * PostgreSQL 14 and on Windows. There, an upgrade of the queue tables runs to completion even after a disconnect.
  */
 const clientCheckSql = `do $$ begin set local client_connection_check_interval = 100;
 exception when undefined_object or invalid_parameter_value then null; end $$;`
@@ -148,7 +148,10 @@ export class QueueClient {
     refuseRowSecurity('PostgreSQL', hidden)
   }
 
-  /** Calls `wake` whenever PostgreSQL sends a notification for the watched key, which is given in `place`. See `Watchers.watch`. */
+  /**
+   * Calls `wake` whenever PostgreSQL sends a notification for `place`, a string that identifies a partition or a
+   * message's status. See `Watchers.watch`.
+   */
   watch(place: string, wake: () => void): Promise<() => void> {
     return this.#watchers.watch(place, wake)
   }

@@ -388,5 +388,5 @@ class PostgresTopic implements QueueTopic {
   }
 }
 
-/** Dead letters are identified by numbers. Drops all other names, because they cannot match a dead letter. */
+/** Keeps only the numeric ids. Dead letters are identified by numbers, so no other id can match a dead letter. */
 const deadLetterNumbers = (names: readonly string[]): string[] => names.filter((name) => /^\d{1,18}$/.test(name))

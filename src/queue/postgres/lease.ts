@@ -2,12 +2,12 @@
  * A lease on one partition of a PostgreSQL queue. The database is the authority: every call checks in its transaction
  * that no other consumer has taken over the partition. Neither a lost connection nor a server crash ends a lease.
  *
- * When `acknowledge`, `putBack` or `bury` resolves, its change is on disk. This is required because the consumer would
- * not repeat a change that a server crash had undone. The change itself commits asynchronously, because it holds locks
- * that other sessions wait for. A second statement then waits for the disk.
+ * When `acknowledge`, `putBack` (requeue) or `bury` (move to the dead letters) resolves, its change is on disk. This is
+ * required because the consumer would not repeat a change that a server crash had undone. The change itself commits
+ * asynchronously, because it holds locks that other sessions wait for. A second statement then waits for the disk.
  *
- * `take` does not wait for the disk. A server crash may undo the most recent takes, and their messages are then
- * redelivered.
+ * `take`, which fetches messages, does not wait for the disk. A server crash may undo the most recent fetches, and
+ * their messages are then redelivered.
  */
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

@@ -26,8 +26,9 @@ export function pollingStatements(s: string) {
     sharing: `select ord, (select count(*) from ${ofGroup('member')} and r.ends > clock_timestamp()) as consumers,
       to_json(array(select r.partition from ${ofGroup('place')} and r.partition >= 0 and not (r.held and r.ends > clock_timestamp()) order by 1))::text as free
       from ${requestRows()}`,
-    // The state 'alone' means that the caller must extend this lease separately, with `headrace_queue_extend`. Either the lease
-    // has ended, or the messages of a dead consumer must be released.
+    // The state 'alone' means that this statement did not extend the lease, so the caller must call `headrace_queue_extend` for
+    // it separately. This happens if the lease has ended, or if another consumer of the group has died and its messages must be
+    // released.
     extendAll: `with judged as materialized (
       select a.*, case
         when a.partition < 0 and (select min(r.ends) from ${ofGroup('member')} and r.epoch <> a.epoch) < clock_timestamp() then 'alone'

@@ -41,8 +41,8 @@ export function queueStatements(schema: string) {
       select partition, name, n > ${promotedMax} or count(*) over () > ${promotedPartsMax} as more
       from ${due('$2')} order by partition, name collate "C" limit ${promotedPartsMax}) parts`,
     publish,
-    // Publishes one message, and also takes its partition and id as parameters. Returns no row if the partition is full, counting
-    // the messages that have no position in the delivery order yet.
+    // Publishes one message, unless its partition is full, in which case it returns no row. Messages that have no position in the
+    // delivery order yet also count towards the partition's limit. The message's partition and id are additional parameters.
     publishCounting: `${publish} where ${s}.headrace_queue_admits($1, $3, $4)`,
     lease: call('lease', 4),
     ...pollingStatements(s),

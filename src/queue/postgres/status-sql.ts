@@ -18,8 +18,8 @@ const tracked = `filter (where ${hasHeaderSql('headers', trackHeader)})`
 export const trackedIdsAndJobs = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
 
 /**
- * The statement that deletes expired statuses after `count` new statuses have been stored. It must run last in its
- * transaction, because a transaction that has locked expired rows must not wait for another row.
+ * The statement that deletes expired message statuses after `count` new statuses have been stored. It must run last in
+ * its transaction, because a transaction that has locked expired rows must not wait for another row.
  */
 export const dropOldStatuses = (s: string, count: string): string => `delete from ${s}.headrace_queue_status where ctid = any (array(
     select ctid from ${s}.headrace_queue_status where until < ${nowMsSql} order by until limit ${count} + ${extraDroppedMax} for update skip locked))`

@@ -54,8 +54,9 @@ end $locks$;`
 
 const lockAttemptsMax = 5
 /**
- * PostgreSQL resolves a deadlock by aborting the session that has waited longest. This pause ensures that the aborted
- * session is a call from a running node, and not the upgrade.
+ * The pause between the two lock statements of an upgrade of the queue tables. PostgreSQL resolves a deadlock by
+ * aborting the session that has waited longest. The pause ensures that it aborts a call from a running node, and not
+ * the upgrade.
  */
 const lockPauseSeconds = 0.2
 

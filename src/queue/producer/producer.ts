@@ -157,8 +157,8 @@ export class TopicProducer {
       if (!this.#laneOf(first).isFull(first.message.partition)) first.deadline = this.#backlogDeadline(first)
       this.#admit(first)
     }
-    // Compact the backlog when more than half of its entries are settled. Otherwise, aborted messages could accumulate without
-    // limit behind one message that keeps waiting.
+    // Remove the rejected messages from the producer's backlog when they make up more than half of it. Otherwise, aborted
+    // messages could accumulate without limit behind one message that keeps waiting.
     if (this.#backlog.length - this.#waiting <= this.#waiting) return
     const backlog = new Deque<PendingMessage>()
     for (const pending of this.#backlog) if (!pending.isSettled) backlog.push(pending)

@@ -123,7 +123,7 @@ export class AppendLane {
     if (this.#queues.size > 0) this.#calls.trigger()
   }
 
-  /** Removes the next batch from the queues of pending messages, partition by partition and in order. */
+  /** Removes and returns the pending messages for the next append call to the engine, partition by partition and in order. */
   #takeBatch(): PendingMessage[] {
     const batch: PendingMessage[] = []
     let bytes = 0
@@ -147,7 +147,10 @@ export class AppendLane {
     return batch
   }
 
-  /** Retries the append call until each of its messages has been resolved, rejected, or returned to its partition's queue. */
+  /**
+   * Appends the messages to the topic, and retries until each message has been stored, has failed, or has been put back
+   * into its partition's in-memory queue to be sent later.
+   */
   async #send(): Promise<void> {
     for (let attempt = 0; this.#sent.length > 0; attempt++) {
       const sent = this.#sent

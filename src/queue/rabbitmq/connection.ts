@@ -58,7 +58,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #overflow: RabbitConnection | null = null
   readonly #waiters = new Set<Deferred<ChannelModel>>()
   readonly #lifetime = new Lifetime(queueClosed)
-  /** The lifetime of the most recent socket. It starts before the socket connects. */
+  /** The `Lifetime` object of the most recently created socket. This lifetime starts before the socket connects. */
   #socketLifetime = new Lifetime()
   #model: ChannelModel | null = null
   #isConnecting = false

@@ -243,9 +243,10 @@ function indexAfter(entries: readonly DeadLetterEntry[], name: string): number {
 }
 
 /**
- * The time at which a message became a dead letter, in microseconds since 1970. The broker evicts messages to the dead
- * letters when a consumer stops, and records that time only in whole seconds. An evicted message is therefore dated to
- * the end of its second, after the dead letters that the consumer added in that second.
+ * The time at which a message became a dead letter, in microseconds since 1970. When a consumer stops, a broker policy
+ * may evict messages to the dead letters. The broker records the time of an eviction only in whole seconds. An evicted
+ * message is dated to the end of that second, so that it sorts after the dead letters that the consumer added in the
+ * same second.
  */
 const diedUsOf = ({ deadLetterName, raw, eviction }: DeadLetterEntry): number =>
   timeInName(deadLetterName) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000

@@ -8,9 +8,10 @@
  * intake.
  *
  * Headers on each message store its due time and its target queue. Messages with the same due time pass through
- * different delay queues if they were sent at different times. They therefore return to the intake slightly early,
- * where they are sorted back into the order in which they were sent. This works for as many messages as the intake's
- * consumer prefetches. Messages may be reordered beyond that number, or if the clocks of two producers differ.
+ * different delay queues if they were sent at different times, which can reorder them. So messages are timed to return
+ * to the intake slightly early, where they are sorted back into the order in which they were sent. This works for as
+ * many messages as the intake's consumer prefetches. Messages may be reordered beyond that number, or if the clocks of
+ * two producers differ.
  */
 import type { ConsumeMessage, Message } from 'amqplib'
 import type { Outgoing } from './publishing/publisher.ts'
@@ -117,7 +118,10 @@ export class DueBuffer {
     return true
   }
 
-  /** Schedules the release of the due messages for the given time, unless an earlier release is already scheduled. */
+  /**
+   * Sets a timer for the given time to forward the buffered messages whose delay has ended. Does nothing if an earlier
+   * timer is already set.
+   */
   #scheduleFlush(at: number): void {
     if (at >= this.#timerAt || this.#ended.aborted) return
     clearTimeout(this.#timer)

@@ -48,8 +48,9 @@ export class DelayedMessages {
   }
 
   /**
-   * Lists a group's messages in the delay queues. Does not browse the topic's input queue, because that queue also
-   * contains messages from other clients, and a `delivery-limit` policy would then reorder them.
+   * Lists a group's messages in the delay queues. Does not browse the topic's input queue, which also contains messages
+   * from other clients. Browsing counts as a delivery, so a `delivery-limit` policy could evict those messages and
+   * change their order.
    */
   async list(group: string, limit: number): Promise<QueueMessage[]> {
     const { name, consuming, options } = this.#host
@@ -154,10 +155,10 @@ export class DelayedMessages {
   }
 
   /**
-   * Browses the delayed messages in the topic's input queue (the intake). While the topic has no consumer, messages
-   * stay in that queue on their way from one delay queue to the next. Keeping more than `intakePrefetch` messages
-   * unacknowledged can reorder them, so do that only if a first search within that limit has not found all wanted
-   * messages.
+   * Browses the delayed messages in the topic's input queue (the intake). Delayed messages pass through that queue
+   * between two delay queues, and stay there while the topic has no consumer. Fetching more than `intakePrefetch`
+   * messages without acknowledging them can reorder them. So search within that limit first, and exceed it only if some
+   * wanted messages were not found.
    */
   async #browseIntake(browseOptions: BrowseOptions, visit: Visitor): Promise<void> {
     const waiting: Visitor = (messages, remove) =>

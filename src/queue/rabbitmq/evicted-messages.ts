@@ -1,7 +1,7 @@
 /**
- * Restores the messages that a `delivery-limit` policy evicts from a dead letter queue or from the intake queue. Every
- * inspection of a queue counts as a delivery, and these two queues have no later queue that could take their evicted
- * messages.
+ * Restores the messages that a RabbitMQ `delivery-limit` policy evicts from a dead letter queue or from a topic's
+ * intake (input) queue. Every inspection of a queue counts as a delivery. Other queues pass their evicted messages on,
+ * but these two queues have nowhere to pass them.
  *
  * Each of the two queues therefore evicts to a companion queue (`…:evicted`), which evicts back to the original queue.
  * The broker allows such a cycle only if a client has rejected the message along the way, so this file rejects the
@@ -24,8 +24,8 @@ import { evictedQueueName, hasEvictedQueue } from './topology.ts'
 /** The largest number of messages that can be rejected at once without the broker changing their order. */
 const rejectedMax = 32
 /**
- * The restoring of messages that RabbitMQ has evicted stops waiting when no message has arrived for `quietMs`. It polls
- * the queue every `pollMs`. Both are in milliseconds.
+ * Two times for restoring messages that RabbitMQ has evicted from a queue, in milliseconds. The queue is polled every
+ * `pollMs` to see whether the messages are back. The wait ends if no message has arrived for `quietMs`.
  */
 const quietMs = 1_000
 const pollMs = 10
@@ -43,8 +43,8 @@ export interface Eviction {
 }
 
 /**
- * Returns the evictions in a message's `x-death` header, newest first. Invalid entries are skipped, because any client
- * can write this header.
+ * Returns the occasions on which the broker removed this message from a queue, newest first. They are read from the
+ * message's `x-death` header. Invalid entries are skipped, because any client can write this header.
  */
 export function evictionsOf({ properties }: Message): Eviction[] {
   const deaths: unknown = properties.headers?.['x-death']

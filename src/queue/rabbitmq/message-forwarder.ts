@@ -6,8 +6,9 @@
  * not accept is retried. It does not block other destinations, unless the waiting messages use up the channel's whole
  * prefetch.
  *
- * While a delayed message waits for a retry, its correct destination can change. The message must then be rerouted,
- * because its full delay queue may itself be waiting for capacity in the intake queue.
+ * A delayed message is forwarded from the topic's input queue to a delay queue that suits its remaining delay. That
+ * destination can change while the message waits for a retry, and the message must then be rerouted. Waiting for the
+ * original delay queue could deadlock, because that full queue may itself be waiting for capacity in the input queue.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
@@ -35,8 +36,8 @@ export interface ForwardedMessage {
   /** True if the message may be dropped when its destination queue does not exist, because no consumer would ever read it. */
   readonly dropIfUnroutable: boolean
   /**
-   * Set for a delayed message. If the message should by now go to a different queue, this function routes the message
-   * again and returns true.
+   * Present only for a delayed message, whose correct destination queue can change as its due time approaches. If the
+   * destination has changed, this function routes the message again and returns true.
    */
   readonly reroute?: () => boolean
 }
@@ -97,7 +98,10 @@ export class Forwarder {
     this.#backlogs.delete(destination)
   }
 
-  /** Sends the messages and acknowledges the ones that were forwarded. Returns the messages that must be retried. */
+  /**
+   * Publishes the messages to their destination queues, and acknowledges the forwarded ones in the source queue.
+   * Returns the messages that must be retried.
+   */
   async #send(sent: readonly ForwardedMessage[]): Promise<{ readonly unsent: ForwardedMessage[]; readonly isRefused: boolean }> {
     const confirmations = await this.#host.publisher.send(sent.map(({ outgoing }) => outgoing)).catch(() => [])
     const unsent = sent.filter(({ raw, dropIfUnroutable }, index) => {

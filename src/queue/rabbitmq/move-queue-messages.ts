@@ -35,8 +35,8 @@ export async function moveQueue(host: BrokerContext, channel: Channel, topic: st
   await move.begin()
   await move.catchUp()
   if (routingKey !== undefined) {
-    // Bind the destination before unbinding the source. One of the queues is then always bound, in case an overlooked publisher
-    // is still sending.
+    // Bind the destination queue to the exchange before unbinding the source queue. One of the queues is then always bound, in
+    // case an overlooked publisher is still sending.
     await bindQueue(channel, options, topic, to)
     await brokerCall(options, `unbinding queue '${name}'`, channel.unbindQueue(name, exchangeName(topic), routingKey))
     await move.catchUp()

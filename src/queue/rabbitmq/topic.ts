@@ -184,8 +184,8 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     // the group has exactly one such subscription, whichever partitions it currently holds.
     const queue = againQueueName(this.name, group)
     const { consumers } = await probeQueue(this.consuming, this.options, queue)
-    // A consumer releases partitions when the number of consumers changes. Report a changed number only if another consumer would
-    // be able to claim those partitions.
+    // A consumer releases partitions when the number of consumers changes. But no other consumer can claim those partitions
+    // during a broker alarm. So throw in that case, instead of returning the changed number.
     const hasOrdered = [...this.#leases].some((lease) => lease.group === group && lease.partition >= 0)
     if (hasOrdered && consumers !== this.#lastConsumerCounts.get(group)) await this.#leaseQueues.checkClaimable()
     this.#lastConsumerCounts.set(group, consumers)
@@ -285,7 +285,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async standing(group: string, id: string, job?: string): Promise<Standing> {
     checkQueueName('group', group)
-    // A group that is unknown here may have been declared by another process.
+    // Also check the broker, because another process may have declared a consumer group that this process does not know.
     if (!this.#groups.has(group) && !(await hasQueue(this.consuming, this.options, deadLetterQueueName(this.name, group))))
       throw groupUnknown(this.name, group)
     return (await this.#statuses.read()).queueStatus(group, id, job)

@@ -5,10 +5,10 @@
  * | name | purpose |
  * |---|---|
  * | `headrace:T` (exchange, direct) | Accepts messages. The routing key is the name of the partition. |
- * | `headrace:T` (queue) | Always empty. Its x-max-length is the number of partitions, so the broker refuses a declaration with a different number. Its consumer holds the inspection lock (`inspection/inspection-lock.ts`). |
- * | `headrace:T:declared` (exchange) | A marker. It is created last, so it proves that a declaration has finished, with all of its groups. |
- * | `headrace:T:first-format` (exchange) | A marker. The topic was created in the first release's format, and keeps that format's key hash. |
- * | `headrace:T:reuses-ids` (exchange) | A marker. The topic was declared with `reusesIds`. |
+ * | `headrace:T` (queue) | Always empty. Its x-max-length is the number of partitions, so the broker refuses a declaration with a different number. Its consumer holds the lock for inspecting the topic's queues (`inspection/inspection-lock.ts`). |
+ * | `headrace:T:declared` (exchange) | Created last, so its existence proves that a declaration has finished, with all of its groups. |
+ * | `headrace:T:first-format` (exchange) | Exists if the topic was created in the first release's format, and keeps that format's key hash. |
+ * | `headrace:T:reuses-ids` (exchange) | Exists if the topic was declared with `reusesIds`. |
  * | `headrace:T:in` | The intake queue. Any client can publish here, and Headrace computes the partition from the key. |
  * | `headrace:T:wait:MS` | Delayed messages. Each message moves to the intake queue after MS milliseconds (`delay-queues.ts`). |
  * | `headrace:T:G:N` | The messages of partition N for group G, with a single active consumer. |
@@ -218,7 +218,7 @@ export const declareDefinition = (channel: Channel, options: ResolvedOptions, to
 /** The number of bytes that the broker retains in the stream that stores the statuses of a topic's messages. */
 export const statusLogBytes = 16 * 1024 ** 2
 
-/** Creates the status stream of a topic. The broker truncates the stream in whole segments. */
+/** Creates the RabbitMQ stream that stores the statuses of a topic's messages. The broker truncates the stream in whole segment files. */
 export async function declareStatuses(channel: Channel, options: ResolvedOptions, topic: string): Promise<void> {
   const limits = { 'x-max-length-bytes': statusLogBytes, 'x-stream-max-segment-size-bytes': statusLogBytes / 4 }
   const work = channel.assertQueue(statusStreamName(topic), { durable: true, arguments: { 'x-queue-type': 'stream', ...limits } })

@@ -38,7 +38,8 @@ const unknownDefinition = -1
 
 /**
  * Decides whether a running process publishes a schedule's message when its clock has reached the scheduled time `at`.
- * The message is published only if the schedule's stored record lists some published times, and `at` is not among them.
+ * The schedule's stored record lists the times for which a message was already published. The message is published only
+ * if that list is not empty, and does not contain `at`.
  */
 export const dueRule =
   (times: ScheduleTimes, at: number): ScheduleRule =>

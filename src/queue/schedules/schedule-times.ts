@@ -19,7 +19,8 @@ export interface ScheduleTimes {
 export async function scheduleTimes(name: string, expression: string, timezone = 'UTC'): Promise<ScheduleTimes> {
   const { Cron } = await import('croner')
   try {
-    // When daylight saving time starts or ends, a time of day that is specified without a `*` is neither repeated nor skipped.
+    // If the cron expression names a fixed time of day (no `*` wildcard), that time is neither repeated nor skipped when daylight
+    // saving time starts or ends.
     const cron = new Cron(expression, { timezone, paused: true, fixedTimeRule: 'no-wildcard' })
     cron.nextRun()
     return {

@@ -21,8 +21,8 @@ import { type ScheduleTimes, scheduleTimes } from './schedule-times.ts'
 export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'headers'> {
   readonly topic: string
   /**
-   * A cron expression with the fields minute, hour, day of the month, month and day of the week. If there are six
-   * fields, the first field is the second.
+   * A cron expression with the fields minute, hour, day of the month, month and day of the week. An optional extra
+   * field at the start specifies the seconds.
    */
   readonly cron: string
   /** The time zone of the cron expression, such as 'Europe/Berlin'. Default: UTC. */
@@ -31,7 +31,10 @@ export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'hea
 }
 
 export interface SchedulesOptions {
-  /** Appends a schedule's message for the time `at`, if `rule` allows it. */
+  /**
+   * Appends a schedule's message for the time `at` to the queue. The function `rule` can prevent this, based on the
+   * schedule's stored state.
+   */
   append(name: string, at: Date, schedule: Schedule, rule: ScheduleRule): Promise<void>
   onError(error: HeadraceError): void
 }
@@ -105,8 +108,8 @@ export class Schedules {
       for (; from <= now && now < next && !lifetime.isClosed; now = Date.now())
         await pause(Math.min(next - now, clockPollMs), lifetime.signal)
       if (lifetime.isClosed || now < next) continue
-      // If several scheduled times have passed, publish a message only for the last one. If the clock has jumped ahead by
-      // mistake, the first of those times is really still in the future.
+      // If several scheduled times have passed, publish a message only for the last one. The clock may have jumped ahead by
+      // mistake. The earlier times would then really still be in the future, and must not be published yet.
       const at = times.upTo(now) ?? next
       const append = (): Promise<void> => this.#options.append(name, new Date(at), schedule, dueRule(times, at))
       // Report and retry every error, because any error can be transient here. For example, a missing topic may be declared

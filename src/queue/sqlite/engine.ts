@@ -161,8 +161,8 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   }
 
   /**
-   * Wakes only the watchers that the committed calls affect. A woken watcher queries its partition, which costs more
-   * than appending a message.
+   * Wakes only the watchers of the partitions that the committed writes affect. A woken watcher queries its partition,
+   * which costs more than appending a message.
    */
   #wakeFor(group: readonly { readonly note: WakeScope }[]): void {
     const watchKeys = new Set<string>()

@@ -25,8 +25,8 @@ import type { LeasedPartition } from './stored-leases.ts'
 import type { TopicRow } from './rows.ts'
 
 /**
- * Selects which of the callers that watch the queue for changes are woken after a write. If the value is a set, it
- * contains the keys under which they watch the affected partitions, or the messages whose status changed.
+ * Selects which watchers of the queue are woken after a write. Each watcher is registered under a key that identifies a
+ * partition or a message. A set contains the keys of the affected partitions, or of the messages whose status changed.
  */
 export type WakeScope = ReadonlySet<string> | 'all' | 'none'
 
@@ -57,7 +57,7 @@ export class SqliteLease implements QueueLease {
   readonly #ttlMs: number
   readonly #lost = new AbortController()
   #lastTakenPosition = 0
-  /** The number of `take` calls that returned messages. */
+  /** The number of fetches from the partition (`take` calls) that returned messages. */
   #takeCount = 0
   #isEnded = false
 

@@ -63,8 +63,8 @@ export const queueStatements = {
   due: `select position from ${unsequenced} and due <= ?4 ${dueOrder} limit ?5`,
   move: `update message set position = ?5, due = ?6, origin = case when origin < 1 then ?5 else origin end where ${inPartition} and position = ?4`,
   delayed: `select ${readColumns}, due from ${unsequenced} and due > ?4 ${dueOrder} limit ?5`,
-  // `peek` and `counts` are each a single statement. They therefore see a consistent snapshot, even while another process assigns
-  // positions to the delayed messages that are due by time ?4.
+  // The queries `peek` and `counts` are each a single statement. They therefore see a consistent snapshot, even while another
+  // process assigns positions to delayed messages that are due. The parameter ?4 is the time by which a message must be due.
   peek: `select * from (select ${readColumns}, null as next from message where ${inPartition} and position > 0 order by position limit ?5)
     union all select * from (select ${readColumns}, (select next from place where ${inPartition}) from ${unsequenced} and due <= ?4 ${dueOrder} limit ?5) limit ?5`,
   counts: `select *, (select count(*) from ${unsequenced} and due <= ?4) as ready, (select count(*) from dead indexed by dead_origin where ${inPartition}) as dead,

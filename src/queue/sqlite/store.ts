@@ -276,9 +276,9 @@ export class QueueStore {
   }
 
   /**
-   * Returns true if a status may be stored for a job, which is one publication of a message whose id may be reused. A
-   * job that is still queued may store any status. A purged job may store only its result, and only while no newer job
-   * with that id has a status.
+   * Returns true if a status may be stored for a job. A job is one publication of a message, and several jobs may use
+   * the same message id. Any status may be stored for a job that is still queued. For a job that was purged from the
+   * queue, only the result may be stored, and only while no newer job with the same id has a status.
    */
   mayReport(topic: TopicRow, group: string, id: string, job: string, status: string): boolean {
     if (this.#sql.hasJob.get(topic.n, group, id, job) !== undefined) return true

@@ -36,7 +36,7 @@ export interface StoredStatus extends Partial<MessageStatus> {
 
 export const unknownStatus: MessageStatus = Object.freeze({ state: 'unknown', progress: null, result: null, reason: null })
 
-/** Returns the status text that an engine stores when it cancels a tracked message. */
+/** Returns the status text that a queue engine stores when it cancels a message whose status is tracked. */
 export const cancelledText = (job: string): string => `{"state":"cancelled","job":"${job}"}`
 /** Like `cancelledText`, but returns the status text of a cancelled message as a SQL expression. `job` is a SQL expression too. */
 export const cancelledSql = (job: string): string => `'${cancelledText(`' || ${job} || '`)}'`

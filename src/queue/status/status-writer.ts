@@ -27,7 +27,7 @@ export class StatusWriter {
   readonly #options: StatusWriterOptions
   readonly #id: string
   readonly #queued: Queued
-  /** True if an inbox has found that the message was already processed. */
+  /** True if the consumer's inbox (its table of processed message ids) shows that the message was already processed. */
   wasDone = false
   #progress: unknown = null
   #pendingText: string | null = null

@@ -72,7 +72,7 @@ async function inferQueueStatus(topic: QueueTopic, group: string, id: string): P
 }
 
 /**
- * Performs the first read when a caller asks for the status of a queue message. Some engines read from a copy of the
+ * Reads the status of a queue message for the first time in a caller's request. Some engines read from a copy of the
  * statuses, which may lack the caller's latest changes. Updating that copy requires a write, so the update is skipped
  * if a stale result is harmless.
  */

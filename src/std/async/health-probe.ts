@@ -39,8 +39,8 @@ export class SustainedFailure {
   }
 
   /**
-   * Records that the problem is present now, and returns true if it has lasted for `thresholdMs`. Only the time between
-   * calls of this method counts toward that duration.
+   * Records that the problem is present now, and returns true if it has lasted for `thresholdMs`. The duration is the
+   * sum of the intervals between calls of this method. Each interval counts as at most `gapMsMax`.
    */
   record(reason: string): boolean {
     if (this.#age.observe(this.#resets, performance.now(), gapMsMax) >= this.#thresholdMs) this.reason = reason
@@ -59,7 +59,7 @@ export class HealthProbe {
   readonly #lifetime: Lifetime
   readonly #probe: () => Promise<unknown>
   readonly #noResponseReason: string | null
-  /** Identifies the probe that is currently in flight. The results of older probes are ignored. */
+  /** Identifies the health probe that is currently in flight. The results of older probes are ignored. */
   #running: symbol | null = null
   #failure: { readonly error: unknown } | null = null
   #polls = 0
@@ -92,8 +92,8 @@ export class HealthProbe {
   }
 
   /**
-   * Probes immediately, and retries after short pauses while `shouldRetry` returns true for the error. The result of an
-   * earlier probe that is still in flight is ignored. Never rejects.
+   * Runs the health probe immediately, and retries after short pauses while `shouldRetry` returns true for the error.
+   * The result of an earlier probe that is still in flight is ignored. Never rejects.
    */
   async probeNow(shouldRetry: (error: unknown) => boolean = () => false): Promise<void> {
     if (this.#lifetime.isClosed) return

@@ -54,8 +54,8 @@ export class Lifetime {
   }
 
   /**
-   * Calls `end` when the lifetime closes, before the shutdown function runs. Calls `end` immediately if the lifetime is
-   * already closed. Returns a function that removes the listener.
+   * Calls `end` when this `Lifetime` object is closed, before its shutdown function runs. Calls `end` immediately if
+   * the object is already closed. Returns a function that removes the listener.
    */
   onClose(end: () => void): () => void {
     const once = (): void => end()
@@ -64,7 +64,10 @@ export class Lifetime {
     return () => this.#closeListeners.delete(once)
   }
 
-  /** Starts `work` and tracks it, so that `settled` waits for it. Rejects without starting the work if the lifetime is closed. */
+  /**
+   * Starts `work` and tracks it, so that `settled` waits for it. Rejects without starting the work if `close()` has
+   * already been called.
+   */
   async call<T>(work: () => Promise<T>): Promise<T> {
     this.throwIfClosed()
     // Track the call before starting it, because the synchronous part of `work` may already call `close()`.
@@ -90,8 +93,8 @@ export class Lifetime {
   }
 
   /**
-   * Waits for `work`, but rejects with the closed error as soon as the lifetime closes. A result that arrives after
-   * that is passed to `release`.
+   * Waits for `work`. If this `Lifetime` is closed first, rejects immediately with the error that reports the closing.
+   * If `work` still produces a result after that, the result is passed to `release`.
    */
   untilClosed<T>(work: PromiseLike<T>, release?: Release<T>): Promise<T> {
     const throwClosed = (): never => {
@@ -101,8 +104,8 @@ export class Lifetime {
   }
 
   /**
-   * Calls `action` once after `ms` milliseconds, unless the lifetime closes first. If `action` returns a promise,
-   * `settled` waits for it. Returns a function that cancels the timer.
+   * Calls `action` once after `ms` milliseconds, unless this `Lifetime` is closed first. If `action` returns a promise,
+   * the `settled` method waits for that promise. Returns a function that cancels the timer.
    */
   after(ms: number, kind: TimerKind, action: () => unknown): () => void {
     const onDue = (): void => {
@@ -156,7 +159,7 @@ export class Lifetime {
     return closed.promise
   }
 
-  /** Closes the lifetime without waiting for tracked work. */
+  /** Closes this `Lifetime` object without waiting for the work in flight that it tracks. */
   end(): void {
     if (this.#closed === null) detach(this.close(() => undefined))
   }

@@ -50,7 +50,8 @@ function encodeUtf8(text: string): Buffer {
   const bytes = Buffer.from(text)
   let from = 0
   let offset = 0
-  // `Buffer.from` has replaced each unpaired surrogate with U+FFFD. Overwrite it with the invalid sequence, which is also three bytes long.
+  // `Buffer.from` has replaced each unpaired surrogate with U+FFFD. Overwrite those three bytes with three bytes of invalid
+  // UTF-8, so that the parser rejects the text.
   for (const { index } of text.matchAll(/\p{Surrogate}/gu)) {
     offset += Buffer.byteLength(text.slice(from, index))
     offset += encodedSurrogate.copy(bytes, offset)

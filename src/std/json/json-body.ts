@@ -37,7 +37,10 @@ export function isTooDeep(bytes: Uint8Array, start: number, end: number, max: nu
   return false
 }
 
-/** Returns true if the text might contain a forbidden key, written literally or with escapes. Only such texts need the full check. */
+/**
+ * Returns true if the JSON text might contain a forbidden property name, such as `__proto__`, written literally or with
+ * escapes. Only for such texts must the parsed value be searched for these names.
+ */
 function mayHaveForbiddenKey(text: string): boolean {
   return text.includes('"__proto__"') || text.includes('"constructor"') || text.includes('\\u')
 }

@@ -122,8 +122,8 @@ function invalidKeyError(text: string, at: number): JsonSyntaxError {
 }
 
 /**
- * Recognizes syntax that comes from other languages or from word processors, such as comments and typographic quotes.
- * Returns null if there is no such syntax at index `at`.
+ * Recognizes syntax that is invalid in JSON and comes from other languages or from word processors, such as comments
+ * and typographic quotes. Returns null if there is no such syntax at index `at`.
  */
 function foreignSyntaxError(text: string, at: number): JsonSyntaxError | null {
   const next = text.slice(at, at + 3)

@@ -129,7 +129,8 @@ export function publishFile(path: string, text: string): void {
   rmSync(fresh, { force: true })
   const file = createFile(fresh)
   const hasOwner = old !== undefined && succeeds(() => fchownSync(file, old.uid, old.gid))
-  // If the replaced file's owner could not be preserved, its mode might lock out the program that reads the file, so add 0644.
+  // If the new file could not be given to the OS user who owned the old file, the old mode might lock out the program that reads
+  // the file. In that case, add the permissions 0644.
   attempt(() => fchmodSync(file, ((old?.mode ?? 0) & 0o777) | (hasOwner ? 0 : 0o644)))
   writeAndClose(file, text)
   renameSync(fresh, path)
@@ -205,8 +206,8 @@ export function inheritPermissions(path: string, main?: string): void {
 }
 
 /**
- * Sets the owner and mode without following symbolic links. Any user who can write to the folder could replace `path`
- * with a link at any moment.
+ * Sets a file's OS user, group and mode without following symbolic links. Any user who can write to the folder could
+ * replace `path` with a link at any moment.
  */
 function setOwnerAndModeNoFollow(path: string, uid: number, gid: number, mode: number): void {
   const file = process.platform === 'linux' ? openSync(path, oPathFlag | constants.O_NOFOLLOW) : null
@@ -235,8 +236,8 @@ export function makeFolderFor(path: string, main: string): boolean {
 }
 
 /**
- * Restricts a world-accessible file or folder that only Headrace uses. If the folder has the setgid bit, it is treated
- * as a volume of its group, and the group keeps its access.
+ * Restricts the permissions of a world-accessible file or folder that only Headrace uses. A folder with the setgid bit
+ * is treated as a volume that is shared with its Unix group, so that group keeps its access.
  */
 export function restrictAccess(path: string): void {
   if (!isWorldAccessible(path)) return

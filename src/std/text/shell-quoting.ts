@@ -9,8 +9,8 @@ export function shellWord(text: string): string {
 }
 
 /**
- * Quotes the last argument of a command, and puts `--` before it if it could be mistaken for a flag. For example, the
- * id of a saga may be `--all`.
+ * Quotes the last argument of a shell command, and puts `--` before it if it could be mistaken for a flag. For example,
+ * the id of a saga may be `--all`.
  */
 export function shellOperand(text: string): string {
   return `${text.startsWith('-') ? '-- ' : ''}${shellWord(text)}`

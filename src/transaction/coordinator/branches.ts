@@ -235,9 +235,9 @@ export class Branches {
 }
 
 /**
- * Warns that a rollback to a savepoint has undone a statement from outside the savepoint. The transaction is not
- * aborted, because a callback inside the savepoint that has lost its async context cannot be distinguished from outside
- * code.
+ * Warns that a rollback to a savepoint has undone a statement that was sent from outside the savepoint's async context.
+ * This does not abort the transaction, because the statement may belong to the savepoint after all: one of the
+ * savepoint's callbacks may have lost its async context.
  */
 function warnOfOutsideStatement(database: string): void {
   const message = `A savepoint has rolled back a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements. Bind the savepoint's own callbacks with AsyncResource.bind().`

@@ -21,7 +21,7 @@ export interface PlanInput {
   readonly branches: readonly PlanBranch[]
   /** The name of the database or external log that stores the decision. Null if nothing can store a decision. */
   readonly home: string | null
-  /** True if home is a log outside the databases, and a separate commit in that log stores the decision. */
+  /** True if home is not one of the transaction's databases. The decision is then stored by a separate commit in home. */
   readonly externalHome: boolean
 }
 
@@ -103,10 +103,11 @@ export interface HomeCandidate {
 }
 
 /**
- * Chooses the home that will store a transaction's decision, before it is known which of its `databases` will be
- * written to. The order of preference is:
- * 1. The home that the caller requested in `wanted`.
- * 2. A database that cannot prepare, because such a database must be home.
+ * Chooses where a transaction's decision will be stored, before it is known which of its `databases` will be written
+ * to. The order of preference is:
+ *
+ * 1. The place that the caller requested in `wanted`.
+ * 2. A database that cannot prepare, because such a database must store the decision in its own commit.
  * 3. The first of the `databases` that can store decisions.
  * 4. The first of the `others` that can store decisions.
  */

@@ -109,9 +109,9 @@ export class DecisionCleaner {
   }
 
   /**
-   * Deletes the decision or commit markers of each finished transaction from the databases that `databasesOf` returns
-   * for its entry. The databases are called concurrently. Returns the entries that were deleted from all of their
-   * databases.
+   * Deletes the decision or commit markers of each finished transaction in `entries`. `databasesOf` returns the
+   * databases to delete them from, and these databases are called concurrently. Returns the transactions for which the
+   * deletion succeeded in all of those databases.
    */
   async #deleteFrom(
     entries: readonly CleanupEntry[],

@@ -93,8 +93,8 @@ function isHandle(database: ParticipantHandle | Participant | undefined): databa
 }
 
 /**
- * Throws if two names are equal or have the same digest. A gid identifies its home only by that digest, so two such
- * homes could not be distinguished.
+ * Throws if two databases or decision logs have the same name, or names with the same digest. A global transaction id
+ * (gid) uses only that digest to say where its decision is stored, so the two could not be distinguished.
  */
 function checkDistinct(names: readonly string[]): void {
   const tags = new Map<string, string>([[noHomeTag, '(none)']])

@@ -3,7 +3,7 @@
  *
  *   shop_n1_1zk3f9q2x_04ht2b_2s
  *   │    │  │         │      └ number: the transaction's sequence number in this incarnation, in base 36
- *   │    │  │         └ home: a digest of the name of the log that stores the decision
+ *   │    │  │         └ home: a digest of the name of the store that holds the decision
  *   │    │  └ incarnation: identifies one coordinator instance; the optional epoch in base 36, then 8 random characters
  *   │    └ node
  *   └ deployment

@@ -159,7 +159,10 @@ function assertMatchesMarkers({ gid, home, decision, verdict, branches }: Doubt,
   throw refusalError(verdict === 'commit' ? `${namesInState('committed')} committed it.` : `${namesInState('aborted')} rolled it back.`)
 }
 
-/** Throws if home is reachable and does not agree with the operator's verdict. An operator must not overrule a reachable home. */
+/**
+ * Throws if home is reachable and contradicts the operator's choice to commit or abort the in-doubt transaction. An
+ * operator must not overrule a reachable home.
+ */
 async function assertHomeAgrees(
   log: DecisionLog,
   { gid, state, branches, decision: knownDecision }: Doubt,

@@ -123,8 +123,8 @@ export class PhaseTwo {
         // that the transaction has finished and was cleaned up.
         return log !== undefined && (await log.decision(gid)) === null ? 'ended' : 'heuristic'
       }
-      // This branch has ended with the opposite result. Store the abort decision, so that evidence of the contradiction remains
-      // after this process exits.
+      // This branch has committed, although it should have rolled back. Store the abort decision, so that evidence of the
+      // contradiction remains after this process exits.
       await log?.decideAbort(gid, task.participants)
       return 'heuristic'
     }
@@ -135,7 +135,7 @@ export class PhaseTwo {
     return this.#lifetime.close()
   }
 
-  /** Resolves when no transaction is left in phase 2 or has an unknown result. */
+  /** Resolves when all transactions have finished phase 2 of their commit, and all of their results are known. */
   idle(): Promise<void> {
     return this.#lifetime.settled()
   }

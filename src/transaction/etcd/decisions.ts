@@ -38,11 +38,11 @@ export type EtcdDecisionsOptions = EtcdConnectionOptions
 
 /** A log that stores commit decisions in etcd. Close it after closing the coordinators that use it. */
 export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
-  /** The prefix of all etcd keys that this log uses. */
+  /** The prefix of all etcd keys that this log of commit decisions uses. */
   readonly prefix: string
   /**
-   * Returns true if the deployment has used this log. False proves that the deployment never prepared a transaction for
-   * this log, with this prefix, in this etcd cluster.
+   * Returns true if the deployment has used this store of commit decisions. False proves that the deployment never
+   * prepared a transaction for this store, with this key prefix, in this etcd cluster.
    */
   wasUsedBy(deployment: string): Promise<boolean>
   close(): Promise<void>
@@ -54,20 +54,22 @@ export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
  */
 const deletesMax = operationsMax - 1
 /**
- * The maximum number of attempts for a write of a decision that fails because the etcd key `repeats` has changed. That
- * key changes whenever a decision is deleted that a late request could recreate.
+ * The maximum number of attempts to write a decision. An attempt fails if the etcd key `repeats` has changed in the
+ * meantime. That key keeps late requests from recreating deleted decisions: it changes whenever a decision with that
+ * risk is deleted.
  */
 const attemptsMax = 10
 /**
- * The maximum number of global transaction ids (gids) that are remembered as having no etcd request in flight. Deleting
- * the decision of a gid that is no longer remembered changes the etcd key `repeats`, which guards against late
- * requests. That costs every other process one extra write attempt.
+ * This process remembers the global transaction ids (gids) for which it has no etcd request in flight, up to this
+ * number. For any other gid, a late request could recreate a deleted decision. To prevent that, deleting the decision
+ * also changes the etcd key `repeats`, which costs every other process one extra write attempt.
  */
 const settledGidsMax = 20_000
 
 /**
- * The etcd keys that a read returned, and the revision that the etcd key `repeats` had at the same moment. Deleting a
- * decision writes `repeats` if a late request could recreate that decision.
+ * The etcd keys that a read returned, and the revision that the etcd key named `repeats` had at the same moment. That
+ * key guards against late requests: it is written whenever a commit decision is deleted and a late request could
+ * recreate it.
  */
 interface ReadResult {
   readonly items: readonly KeyValue[]
@@ -107,7 +109,7 @@ class EtcdDecisionLog implements EtcdDecisions {
    * etcd request in flight.
    */
   readonly #settledGids = new Set<string>()
-  /** The deployments whose `deployment/…` key this log has already written or found in etcd. */
+  /** The deployments whose `deployment/…` key this store of commit decisions has already written or found in etcd. */
   readonly #deployments = new Set<string>()
 
   constructor(name: string, options: EtcdDecisionsOptions) {
@@ -192,8 +194,9 @@ class EtcdDecisionLog implements EtcdDecisions {
    */
   async #resolveFailedCommit(gid: string, repeats: bigint, error: unknown): Promise<InsertResult> {
     if (!mayBeApplied(error)) throw error
-    // A full etcd would also reject the write of an abort decision, so the branches would stay prepared. But etcd has responded
-    // and still serves reads, so read the key to determine the result.
+    // etcd has refused the commit decision because its storage is full. It would also refuse an abort decision, so the branches
+    // would stay prepared. But etcd has responded and still serves reads, so read the decision's key to find out whether a
+    // decision is stored.
     const wasRejectedAsFull = hasFailureReason('full', error) && !mayBeInFlight(error)
     const found = wasRejectedAsFull ? await this.#read('reading a decision', [get(this.#keys.gid + gid)]).catch(() => undefined) : undefined
     if (found?.items[0] !== undefined) return { stored: parseDecision(found.items[0]), wasRetried: false }

@@ -113,9 +113,9 @@ export function branchCall(headers: Readonly<Record<string, string | readonly st
 }
 
 /**
- * Calls `run` at most once for each call of a saga, TCC transaction or three-phase commit, even if the call is
- * repeated. Does so in the transaction of `database`, and stores the result as JSON. If `run` throws, you must roll
- * back that transaction. No record of the call then remains.
+ * Handles a call that a service receives from a saga, a TCC transaction or a three-phase commit. Executes the function
+ * `run` at most once, even if the call is repeated. `run` executes in the open transaction of `database`, and its
+ * result is stored as JSON. If `run` throws, you must roll back that transaction. No record of the call then remains.
  *
  * Throws 'call-late' or 'call-early' if the call is out of order, and 'result-invalid' if the result is not JSON of at
  * most 64 KiB.
@@ -139,8 +139,9 @@ export async function barrier<T>(database: Database, call: BranchCall, run: () =
 }
 
 /**
- * Deletes the barrier's rows (one for each received call) of transactions whose last call arrived before `before`, in
- * milliseconds since 1970. Returns the number of deleted rows. Retain the rows for longer than any call can be delayed.
+ * Deletes old rows from `saga_barrier`, the table that records each received call in order to detect duplicate and late
+ * calls. A transaction's rows are deleted if its last call arrived before the time `before`, in milliseconds since
+ * 1970. Returns the number of deleted rows. Retain the rows for longer than any call can be delayed.
  */
 export async function pruneBarrier(database: Database, before: number, limit = 1_000): Promise<number> {
   const found = await database.sql<{ gid: string }>`select gid from saga_barrier group by gid having max(at) < ${before} limit ${limit}`
@@ -167,8 +168,8 @@ async function insertRow(database: Database, { gid, branch, operation }: BranchC
 }
 
 /**
- * Locks the row of the branch's opening call (such as `try`) until the transaction ends. Returns true if the opening
- * call never arrived, and this compensation inserted the row instead.
+ * Locks the row that records the branch's opening call (such as a TCC `try`) until the transaction ends. If the opening
+ * call never arrived and the current call is its compensation, inserts that row and returns true.
  *
  * The row is updated, not just locked. Under repeatable read, the update makes a concurrent transaction with an older
  * snapshot fail.
@@ -178,13 +179,13 @@ async function lockOpeningRow(database: Database, call: BranchCall, rowOperation
   const touchRow = () =>
     database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation: rowOperation, at: Date.now() }])
   if ((await touchRow()) === 1) return false
-  // Refuse this call as too early, although the call that must precede it (such as the `try` before a `confirm`) may be about to
-  // commit. That earlier call's row serves as the lock of the branch. Without the row, a compensation could run concurrently with
-  // this call.
+  // The call that must precede this one (such as the `try` before a `confirm`) has not committed its row. Refuse this call as too
+  // early, even though that commit may be about to happen. The row serves as the lock of the branch. Without that lock, a
+  // compensation could run concurrently with this call.
   if (!(operation in compensatedOperationOf)) throw earlyCallError(call)
   if (await insertRow(database, call, rowOperation)) return true
-  // Another call inserted the row of the branch's opening call (such as a TCC `try`) between the update and the insert above, so
-  // lock that row now.
+  // The row that records the branch's first operation (such as a TCC `try`) was missing during the update above. Another call has
+  // inserted it since, so lock that row now.
   await touchRow()
   return false
 }
@@ -257,9 +258,9 @@ export interface CallReply {
 }
 
 /**
- * Handles one call from a saga, TCC transaction or three-phase commit in one database transaction. The barrier makes
- * duplicate, late and out-of-order calls harmless. Returns the HTTP status and the JSON body for the response. Never
- * throws.
+ * Handles one call from a saga, TCC transaction or three-phase commit in one database transaction. `barrier` records
+ * each call in the database, which makes duplicate, late and out-of-order calls harmless. Returns the HTTP status and
+ * the JSON body for the response. Never throws.
  *
  *   server.post('/wallet', async (request, reply) => {
  *     const { status, body } = await receiveCall({ headers: request.headers, transaction, handlers: { try, confirm, cancel } })

@@ -23,7 +23,7 @@ export type RunStatus = 'running' | 'completed' | 'undone' | 'parked'
 export const runIdPattern = /^[\x21-\x7e]{1,128}$/
 /** The stored name of a run consists of its kind, a slash, and the name of its definition. */
 export const runNamePattern = /^[a-z0-9-]{1,16}\/[a-zA-Z][a-zA-Z0-9._-]{0,63}$/
-/** The name of a process that owns runs consists of letters, digits, dots, dashes and colons. */
+/** The name of a process that executes runs, such as sagas, consists of letters, digits, dots, dashes and colons. */
 export const runOwnerPattern = /^[A-Za-z0-9.:-]{1,100}$/
 
 export interface NewRun {
@@ -106,9 +106,12 @@ export interface OwnerHeartbeat {
 }
 
 export interface SagaLog {
-  /** The engine that stores the log: 'memory', 'sqlite', 'postgres' or 'mysql'. */
+  /** The engine that stores the saga log: 'memory', 'sqlite', 'postgres' or 'mysql'. */
   readonly engine: string
-  /** Creates the run, unless a run with this id already exists. In both cases, the returned `run` is the run that the log now stores. */
+  /**
+   * Creates the run, unless a run with this id already exists. In both cases, the returned `run` is the run that the
+   * saga log now stores.
+   */
   start(run: NewRun): Promise<{ readonly created: boolean; readonly run: StoredRun }>
   /**
    * Assigns unfinished runs to the requesting process, and increases the epoch of each run. Only runs with the status

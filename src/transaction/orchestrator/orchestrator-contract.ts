@@ -8,8 +8,8 @@ import type { RunError } from './journal.ts'
 
 export interface OrchestratorOptions extends Optional<OrchestratorLimits> {
   /**
-   * The name of the deployment, which is part of every gid: 1 to 12 lower-case letters and digits. All processes that
-   * share a log must use the same name.
+   * The name of the deployment, which is part of every global transaction id (gid): 1 to 12 lower-case letters and
+   * digits. All processes that share a saga log must use the same name.
    */
   readonly deployment: string
   readonly log: SagaLog

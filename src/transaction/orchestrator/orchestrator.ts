@@ -79,8 +79,8 @@ class LogOrchestrator implements Orchestrator {
   /** Ends when `close()` is called. No new call is started after that. */
   readonly #lifetime = new Lifetime(closedError)
   /**
-   * The lifetime of the `wait()` calls, which can receive the results of their runs until it ends. It ends later than
-   * `#lifetime`, when `close()` has abandoned the remaining runs.
+   * While this lifetime is open, `wait()` calls can receive the results of their runs. It stays open longer than
+   * `#lifetime`: until `close()` has abandoned the remaining runs.
    */
   readonly #waitersLifetime = new Lifetime(closedError)
   #starting = 0
@@ -318,8 +318,9 @@ class LogOrchestrator implements Orchestrator {
       if (hasSlot) await this.#drive(stored, entry)
     } catch (error) {
       const abandoned = error instanceof RunLeft ? error : null
-      // The saga log may still assign the run to this process, so schedule a sweep, which finds and resumes such runs. Do so even
-      // if the run was taken over: this process may itself have taken it over, through a request whose response was lost.
+      // This process has stopped executing the run, but the saga log may still list the run as assigned to this process. So
+      // schedule a sweep, which finds and resumes such runs. Do so even if the run was taken over: this process may itself have
+      // taken it over, through a request whose response was lost.
       if (abandoned?.why !== 'closing') this.#scheduleSweep()
       if (abandoned?.why === 'log') this.#publishEvent(stored, 'lost', runError(abandoned.cause).code)
       if (abandoned?.why === 'taken') this.#publishEvent(stored, 'lost', 'saga-taken')

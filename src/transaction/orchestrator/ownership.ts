@@ -52,8 +52,8 @@ export class Ownership {
   }
 
   /**
-   * Stops the heartbeats and releases this process's runs, so that other processes can claim them immediately. If the
-   * log is unavailable, the other processes must wait for `leaseMs`.
+   * Stops the heartbeats and releases this process's runs, so that other processes can take them over immediately. If
+   * the saga log is unavailable, the other processes must wait for `leaseMs`.
    */
   leave(): Promise<void> {
     return this.#lifetime.close(async () => {

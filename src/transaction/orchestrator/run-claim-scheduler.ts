@@ -24,7 +24,7 @@ export interface RunClaimsDependencies {
   readonly random: () => number
   /** The runs that this process is executing, or has queued for execution. */
   readonly localRuns: ReadonlyMap<string, unknown>
-  /** Aborts when the orchestrator starts closing. No runs are claimed after that. */
+  /** Aborts when the orchestrator starts closing. After that, this process takes no more runs from the saga log. */
   readonly closing: AbortSignal
   readonly onClaimed: (run: StoredRun) => void
 }
@@ -63,8 +63,8 @@ export class RunClaims {
   }
 
   /**
-   * Schedules a sweep, which picks up the runs that the saga log may have assigned to this process without its
-   * knowledge. The delay grows exponentially while the saga log keeps failing.
+   * Schedules a sweep of the saga log. The saga log may have assigned runs to this process in a response that was lost,
+   * and the sweep finds those runs. The delay before the sweep grows exponentially while the saga log keeps failing.
    */
   scheduleSweep(): void {
     const { limits, random } = this.#dependencies

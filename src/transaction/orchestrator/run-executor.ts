@@ -1,12 +1,12 @@
 /**
- * A run that this process owns. `OwnedRun` holds the run's state, writes its journal, and calls its steps and
- * participants.
+ * A run that this process is executing. `OwnedRun` holds the run's state, writes its journal to the saga log, and calls
+ * its steps and participants.
  *
  * Invariants:
- * - The record of a call is in the log before the call is made. `note` buffers records, and `flush` writes the buffer.
- *   The records of concurrent calls share one append.
- * - If an append keeps failing, this process stops working on the run, because the content of the log is then unknown.
- *   The run must be claimed again under a higher epoch, and its journal must be reread.
+ * - The record of a call is in the saga log before the call is made. `note` buffers records, and `flush` writes the
+ *   buffer. The records of concurrent calls share one append.
+ * - If an append keeps failing, this process stops working on the run, because the content of the saga log is then
+ *   unknown. The run must be claimed again under a higher epoch, and its journal must be reread.
  */
 import { setMaxListeners } from 'node:events'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -130,11 +130,12 @@ export class OwnedRun {
   }
 
   /**
-   * Resolves when all buffered records are stored in the log. Throws `RunLeft` if this process has abandoned the run,
-   * or if the write fails.
+   * Resolves when all buffered journal records of the run are stored in the saga log. Throws `RunLeft` if this process
+   * has abandoned the run, or if the write fails.
    */
   async flush(): Promise<void> {
-    // Yield once, so that records that concurrent calls buffer in the same turn are written in one append.
+    // Wait for one microtask, so that concurrent calls can buffer their records too. All of these records are then written to the
+    // saga log in one append.
     await Promise.resolve()
     while (this.#pending.length > 0 || this.#appendInFlight !== null) {
       this.left.throwIfAborted()
@@ -224,8 +225,8 @@ export class OwnedRun {
   }
 
   /**
-   * Serializes and parses a result, so that it has the same form as when it is read from the log. Returns an error if
-   * the result is not JSON or is too large.
+   * Serializes and parses the result of a call, so that it has the same form as when it is read back from the saga log.
+   * Returns an error if the result is not JSON or is too large.
    */
   #checkResult(value: unknown, branch: string): { readonly value: unknown } | { readonly error: unknown } {
     if (value === undefined) return { value }
@@ -283,8 +284,8 @@ export class OwnedRun {
   }
 
   /**
-   * Appends to the log, with retries. Retrying is safe: if an earlier attempt was applied, the run has more records
-   * than the write expects, and the log refuses the duplicate.
+   * Appends a run's records to the saga log, with retries. Retrying is safe: if an earlier attempt was applied, the run
+   * has more records than the write expects, and the saga log refuses the duplicate.
    */
   async #write(write: RunWrite): Promise<void> {
     const { log, clock, random } = this.#dependencies

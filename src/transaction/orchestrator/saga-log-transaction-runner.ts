@@ -66,8 +66,8 @@ export class LogTransactions {
         // fails with 'transaction-unknown' instead. Retry once, because the server may be healthy: it also terminates a session
         // whose client process was busy for too long.
         const isFirstLoss = code === 'engine-unavailable' && ++sessionsLost === 1
-        // The commit marker of a rolled-back transaction is not deleted. Its commit may still arrive, and must fail because the
-        // marker already exists.
+        // Do not delete the marker row that records a transaction as aborted. A delayed commit of that transaction may still
+        // reach the database, and the existing marker must make that commit fail.
         isRolledBack = code === 'sql-conflict' || end === 'aborted' || isFirstLoss
         if (end !== 'committed' || result === null) throw error
       }

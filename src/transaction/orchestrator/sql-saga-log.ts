@@ -225,7 +225,7 @@ class ParticipantLog implements SagaLog {
     const rows = await this.#participant.reader.sql`select name, status, count(*) as count, min(started_at) as oldest
       from saga_run where status in ('running', 'parked') group by name, status`
     if (rows.length === 0) await this.#checkRowSecurity()
-    // There are few definition names, so filter by name here instead of in SQL.
+    // Filter the run counts by saga or transaction name here instead of in SQL, because there are only a few names.
     return rows.map(parseRunCountRow).filter(({ name }) => names?.includes(name) ?? true)
   }
 
@@ -322,7 +322,8 @@ class ParticipantLog implements SagaLog {
         return this.#commit(batch.slice(half))
       }
       for (const { reject } of batch) reject(error)
-      // If the log is closing, also reject all queued writes, so that `close()` does not wait for each remaining batch to fail in turn.
+      // If the saga log is closing, also reject all queued writes, so that `close()` does not wait for each remaining group of
+      // writes to fail in turn.
       if (this.#lifetime.isClosed) for (const { reject } of this.#writes.splice(0)) reject(error)
     }
   }

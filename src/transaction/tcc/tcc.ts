@@ -149,8 +149,9 @@ async function drive(run: OwnedRun, participants: readonly CheckedParticipant[],
 }
 
 /**
- * Calls `try` on all participants, and then queues the decision for the journal. The decision is durable before any
- * call of `confirm` or `cancel`, because each call is first written to the journal, after the decision.
+ * Calls `try` on all participants, and then buffers the decision (confirm or cancel) for writing to the run's journal.
+ * Every call of `confirm` or `cancel` is written to the journal before it is made, and after the decision. So the
+ * decision is durable before any such call.
  */
 async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()

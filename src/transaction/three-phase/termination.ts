@@ -21,8 +21,9 @@
 export type ThreePhaseState = 'unasked' | 'waiting' | 'pre-committed' | 'committed' | 'aborted'
 
 /**
- * Returns whether the reachable participants should all commit or all abort, given the state of each of them. Before
- * they commit, the pre-committed participants must notify the waiting participants.
+ * Returns whether the reachable participants of a three-phase commit should all commit or all abort, given the state of
+ * each of them. Before they commit, those in the state 'pre-committed' must pass the pre-commit on to those that are
+ * still 'waiting'.
  */
 export function terminate(states: readonly ThreePhaseState[]): 'commit' | 'abort' {
   if (states.includes('committed')) return 'commit'
@@ -31,9 +32,9 @@ export function terminate(states: readonly ThreePhaseState[]): 'commit' | 'abort
 }
 
 /**
- * Returns whether a participant may commit or abort on its own, after it has timed out and cannot reach any other
- * process. Returns null if the participant has already committed or aborted. This is safe only if processes fail by
- * stopping and the network does not partition.
+ * Returns the action, 'commit' or 'abort', that a participant takes on its own after it has timed out and cannot reach
+ * any other process. Returns null if the participant has already committed or aborted. Acting alone is safe only if
+ * processes fail by stopping and the network does not partition.
  */
 export function onTimeout(state: ThreePhaseState): 'commit' | 'abort' | null {
   if (state === 'committed' || state === 'aborted') return null

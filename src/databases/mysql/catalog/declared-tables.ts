@@ -31,7 +31,8 @@ const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(
 
 /**
  * Returns a query for a table's properties. It also checks for the TRIGGER privilege, because the server hides triggers
- * from an account that lacks it. The privilege views omit privileges that are granted through a role.
+ * from an account that lacks it. This check misses a privilege that is granted through a role, because the privilege
+ * views in `information_schema` omit such grants.
  */
 const tableQuery = (
   name: string,
@@ -59,7 +60,8 @@ export const tableCatalog: TableCatalog = {
   async describe(database, name) {
     const [table] = await runQuery(database, tableQuery(name))
     if (table === undefined && (await runQuery(database, listedQuery(name))).length === 0) return null
-    // Read the definition first, so that `verify` detects an ALTER TABLE that happens during the following queries.
+    // Read the table's definition first, so that the later check for table changes (`verify`) detects an ALTER TABLE that happens
+    // during the following queries.
     const definition = definitionOf(await runQuery(database, definitionQuery(name)))
     const columns = (await runQuery(database, columnsQuery(name))).filter(({ extra }) => !/invisible/i.test(textOf(extra)))
     if (table === undefined || columns.length === 0) throw tableChangedError(name)
@@ -131,9 +133,10 @@ function foreignKeyOf(line: string): ForeignKey {
 }
 
 /**
- * Returns whether the table is the parent or the child of a cascading foreign key. Detecting child tables finds every
- * cascade that changes rows that commands read. Detecting parent tables also finds cascades into tables that the app
- * has not declared. The foreign keys of those tables may determine whether a later write is refused.
+ * Returns whether the table is the parent or the child of a cascading foreign key. Detecting child tables is enough to
+ * find every cascade into the tables that commands read. Parent tables are detected too, because a cascade may change a
+ * table that the app has not declared. The foreign keys of that undeclared table may determine whether a later write is
+ * refused.
  */
 function cascadesOf({ has_cascading_child }: Row, foreignKeyLines: readonly string[]): 'parent' | 'child' | null {
   if (foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line))) return 'child'

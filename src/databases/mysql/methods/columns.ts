@@ -197,8 +197,8 @@ function foldKey({ kind, collation }: Column, key: string): string | null {
 }
 
 /**
- * Returns true for a date or time key that the server may be unable to parse. MariaDB would silently ignore such a key
- * as a constant, but refuses it in a derived table.
+ * Returns true if a row key is a date or time that the server may be unable to parse. MariaDB would silently ignore
+ * such a value as a literal in a WHERE clause, but reports an error if the value is in a derived table.
  */
 export const isNonstandardDatetime = (column: Column, key: string): boolean => column.kind === 'moment' && foldKey(column, key) === null
 

@@ -59,7 +59,8 @@ export async function insert(sender: StatementSender, input: LiteralRows, update
 
 /**
  * Inserts the rows, and skips those whose key already exists. Other errors are not ignored. `guards` are extra
- * assignments that change nothing, but may fail the statement.
+ * assignments for ON DUPLICATE KEY UPDATE. They change nothing, but can fail the statement if a row conflicts on the
+ * wrong unique key.
  */
 export async function insertIgnoringDuplicates(
   sender: StatementSender,
@@ -98,7 +99,8 @@ export async function upsert(
   const write = async (subset: LiteralRows, guards: readonly string[]): Promise<number> => {
     if (changes.length === 0) return insertIgnoringDuplicates(sender, subset, guards)
     await insert(sender, subset, [...guards, ...changes])
-    // The server counts 1 for an insert, and 2, 1 or 0 for an update. The caller expects a count of 1 for each row.
+    // Ignore the server's count of affected rows, which is 1 for an insert, and 2, 1 or 0 for an update. The caller expects a
+    // count of 1 for each row.
     return subset.rows.length
   }
   if (input.table.uniqueIndexCount < 2) return write(input, [])

@@ -31,7 +31,10 @@ export interface ReturningContext {
   readonly wanted: ReadonlyMap<string, Column>
 }
 
-/** Inserts the rows and returns the requested columns. `positions` contains each row's position in the input of the database method. */
+/**
+ * Inserts the rows and returns the requested columns. `positions` contains each row's index in the list of rows that
+ * the caller passed to the database method.
+ */
 export async function insertReturning(
   context: ReturningContext,
   original: LiteralRows,
@@ -40,8 +43,8 @@ export async function insertReturning(
 ): Promise<Row[]> {
   if (context.mariadb && !ignoresDuplicates) return insertOnMariadb(context, original, positions)
   const { table } = original
-  // Prefer the AUTO_INCREMENT id if duplicates are ignored. Such rows are inserted one by one anyway, and the id stays valid even
-  // if a trigger changes the row's key.
+  // If duplicates are ignored, prefer to read the inserted rows back by their AUTO_INCREMENT id. Such rows are inserted one by
+  // one anyway, and the id stays valid even if a trigger changes the row's key.
   const providedKey = ignoresDuplicates && table.autoIncrement !== null ? null : providedUniqueKey(original)
   const autoIncrement = providedKey === null ? table.autoIncrement : null
   const input = providedKey === null && autoIncrement === null ? await withDefaultKey(context, original) : original

@@ -38,7 +38,7 @@ const notePrefix = (locations: readonly string[]): string => noteStart + locatio
 
 /**
  * Returns an SQL expression that builds `statement` with a table comment appended. The comment names the user's
- * database, and is valid while the table is in one of `locations`.
+ * database that the table serves. It is valid only while the table is in one of the databases listed in `locations`.
  */
 export const withNote = (statement: string, locations: readonly string[]): string =>
   `concat(${sqlLiteral(`${statement} comment = `)}, quote(concat(${sqlLiteral(notePrefix(locations))}, database())))`

@@ -90,8 +90,8 @@ async function findRunningOwners(query: QueryFunction, epochs: string): Promise<
  */
 async function findPreparedGids(query: QueryFunction, branches: string): Promise<string[]> {
   const listed = await query('xa recover').catch((error: unknown) => {
-    // MySQL returns this error if the account may not list prepared branches. Ignoring it is safe, because on MySQL RENAME TABLE
-    // waits for a prepared branch.
+    // MySQL returns this error if the account may not list prepared branches. Ignoring it is safe, because the RENAME TABLE that
+    // moves Headrace's tables waits for any prepared branch on MySQL.
     if (errnoOf(error) === errno.xaFailed) return []
     throw error
   })

@@ -144,8 +144,8 @@ export class DatabaseMethods {
   #keyCondition(types: TableTypes, table: string, keys: readonly Row[]): { set: RowSet; by: string; where: string } {
     const set = this.#toRowSet(types, table, keys)
     const by = set.columns.map((column) => `t.${this.names.column(column)}`)
-    // Compare in the column's collation. The planner may deduplicate the keys in the parameter's collation and then join them to
-    // the table. A row would then be returned once for each spelling of its key.
+    // Compare in the column's collation. Otherwise the planner may deduplicate the keys in the parameter's collation and then
+    // join them to the table. A row would then be returned once for each spelling of its key.
     const value = (column: string): string =>
       inColumnCollation(set.value(column), this.names.table(table), column, this.#columnType(types, table, column))
     const match = set.columns.map((column, index) => `${by[index]} = ${value(column)}`).join(' and ')
@@ -298,14 +298,15 @@ export class DatabaseMethods {
    * cached types. The condition is on a separate line, so that error messages can omit it.
    */
   #typeGuard(types: TableTypes, table: string, columns: readonly string[], key: readonly string[] = []): string {
-    // The built-in array overlap operator accepts only identical element types. Other operators would accept an int in place of a
-    // bigint, or a date in place of a timestamp. So would the `&&` operator of the intarray extension.
+    // Check the column types with the built-in array overlap operator, because it accepts only identical element types. Other
+    // operators would accept an int in place of a bigint, or a date in place of a timestamp. So would the `&&` operator of the
+    // intarray extension.
     const same = columns.map(
       (column) => `array[${this.names.column(column)}] ${sameType} null::${this.#columnType(types, table, column).type}[]`,
     )
-    // Also check the collations of the key columns, because strings that were treated as distinct keys may be equal in a new
-    // collation. If a collation has changed, the ORDER BY expression has two conflicting collations, and the server rejects the
-    // statement.
+    // Also check that the key columns still have their cached collations, because strings that were treated as distinct keys may
+    // be equal in a new collation. The check is an ORDER BY expression that combines each column with its cached collation. If
+    // the two collations differ, the server rejects the statement.
     const sorted = key.flatMap((column) => {
       const { isExact, collation } = this.#columnType(types, table, column)
       return isExact && collation !== null ? [`${this.names.column(column)} || (select '' collate ${collation})`] : []

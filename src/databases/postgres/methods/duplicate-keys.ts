@@ -60,9 +60,9 @@ const roundingFunctions: ReadonlyMap<string, string> = new Map([
 ])
 
 /**
- * Builds the SQL that groups the input rows by key. With 'found', the keys are used to find rows, and are compared as
- * given. With 'stored', the keys will be inserted, so they are first rounded to the column's precision. If equal keys
- * differ in form, the form of the first row is stored.
+ * Builds the SQL that groups the input rows by key. If `use` is 'found', the keys are used to find rows, and are
+ * compared as given. If it is 'stored', the keys will be inserted, so they are first rounded to the column's precision.
+ * If equal keys are written differently, such as 1.0 and 1.00, the key of the first row is stored.
  */
 export function groupsOf(input: InputRows, use: 'found' | 'stored'): KeyGroups {
   const groupBy: string[] = []

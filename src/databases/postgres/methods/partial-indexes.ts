@@ -2,12 +2,12 @@
  * Supports upserts whose conflict key is a partial unique index. The server uses a partial index only if the statement
  * repeats the index predicate, so the predicate is read from the catalog.
  *
- * An input row that does not satisfy the predicate conflicts with no other row. Such a row must not be merged with
- * input rows that have the same key, so the predicate is also evaluated on the input rows.
+ * Input rows with the same key are normally merged into one row. But a row that does not satisfy the predicate
+ * conflicts with no other row, and must not be merged. So the predicate is also evaluated on the input rows.
  *
- * Input rows cannot be merged at all if their sum might no longer satisfy the predicate, or if they may belong to
- * several partial indexes. In those cases, each row gets a separate statement, and all statements are sent in one
- * message.
+ * Input rows cannot be merged at all if they may belong to several partial indexes, or if the upsert adds up their
+ * values and the sum might no longer satisfy the predicate. In those cases, each row gets a separate statement, and all
+ * statements are sent in one message.
  */
 import type { Result } from '../../../connections/postgres/pipeline.ts'
 import type { Row } from '../../contract.ts'
@@ -54,9 +54,10 @@ export function identityOf(uniqueKeys: readonly UniqueKey[]): string {
 }
 
 /**
- * Merges the results of single-row upserts into one result. The result of a bulk write has an extra column, which lists
- * the positions of the input rows that wrote each row. The single-row upserts return the written row's primary key in
- * that column instead (see `identityOf`), and this function replaces each primary key with those positions.
+ * Merges the results of single-row upserts into one result, in the format of a bulk write. In that format, each written
+ * row has an extra column, which lists the numbers of the input rows that wrote it. A single-row upsert returns the
+ * row's primary key in that column instead (see `identityOf`). This function replaces each primary key with the input
+ * row numbers.
  */
 export function mergeRowResults(results: readonly Result[]): Result {
   const written = new Map<unknown, Row>()

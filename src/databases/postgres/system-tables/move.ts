@@ -29,9 +29,9 @@ export function movableSystemTables(name: string, app: string | undefined): Mova
       if (owner === '' && is_ours === false) refuse(`has the tables of another app in ${schema}. ${remedy}`)
     }
     const liveNodesQuery = `select name from ${inSchema(schema, 'headrace_node')} where beat_at > clock_timestamp() - interval '${heartbeatTimeoutS} s' order by name`
-    // Two kinds of process can be detected only by the `application_name` of their sessions: transaction coordinators, and nodes
-    // whose home is in another database. `application_name` contains the name that the app gives this database. If the app is
-    // unknown, sessions with any database name in `application_name` count.
+    // Two kinds of running process can be detected only by the `application_name` of their sessions: transaction coordinators,
+    // and nodes whose home is in another database. `application_name` contains the name that the app gives this database. If the
+    // app is unknown, so is that name, and the query accepts any name in its place.
     const sessionsQuery = `select 'session ' || pid || ' of ' || usename as name from pg_stat_activity
 where datname = current_database() and application_name ${app === undefined ? "like 'headrace:%:transactions'" : `= 'headrace:${name}:transactions'`} and pid <> pg_backend_pid() order by pid`
     const running = (has_home === true ? await queryNames(liveNodesQuery) : '') || (owner === '' ? await queryNames(sessionsQuery) : '')

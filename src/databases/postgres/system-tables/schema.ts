@@ -27,8 +27,9 @@ import type { Row } from '../../contract.ts'
 import { allPrivileges, systemTablesPlacement } from './tables.ts'
 
 /**
- * The table name prefix in SQL statements in which the default schema is replaced with the actual schema. The leading
- * space prevents a match inside the name of a prepared transaction.
+ * The prefix of Headrace's table names in SQL statements, including the default schema. That schema is replaced with
+ * the actual schema before a statement is sent. The leading space prevents a match inside the name of a prepared
+ * transaction.
  */
 const defaultPrefix = ' headrace.headrace_'
 
@@ -90,7 +91,10 @@ export class SystemSchema {
     this.#deadlineMs = deadlineMs
   }
 
-  /** The schema name that was set by the `headraceSchema` option, or by moving the tables. */
+  /**
+   * The name of the schema for Headrace's own tables, as set by the `headraceSchema` option or by moving those tables
+   * to another schema.
+   */
   get configuredName(): string | undefined {
     return this.#configuredName
   }
@@ -100,7 +104,7 @@ export class SystemSchema {
     return this.#schema
   }
 
-  /** True if the location of the tables is known. If false, call `resolve` before sending the next statement. */
+  /** True if it is known which schema contains Headrace's tables. If false, call `resolve` before sending the next statement. */
   get isResolved(): boolean {
     return this.#isResolved
   }

@@ -24,7 +24,7 @@ const addedPrivileges: Readonly<Record<string, readonly string[]>> = {
   ...homeTablePrivilegesV1,
 }
 
-/** Returns true if an error message mentions one of the tables that the upgrade from the first release's layout adds. */
+/** Upgrading from the first release adds some tables. Returns true if an error message mentions one of them. */
 export const mentionsAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedPrivileges, word))
 
 const grants = Object.entries(addedPrivileges).map(

@@ -48,7 +48,7 @@ export class TableKeys {
     this.#query = query
   }
 
-  /** Returns the table's current keys. Reads them again if the schema has changed since they were cached. */
+  /** Returns the table's current primary key and unique indexes. Reads them again if the schema has changed since they were cached. */
   get(table: string): TableKeyInfo {
     const cached = this.#cache.get(table)
     const version = this.#query('pragma schema_version', [])[0]?.['schema_version']

@@ -70,8 +70,9 @@ export class LegacyKeys {
   }
 
   /**
-   * Rewrites the keys for a database method that finds rows by `keyColumns`. Unless these columns form a unique key,
-   * the result matches a large integer both in the text form that earlier releases stored and in the current form.
+   * Rewrites the key values for a database method that finds rows by `keyColumns`. Earlier releases stored a large
+   * integer in a text column with a trailing '.0'. The rewritten keys find rows in both the old and the current form.
+   * If the columns form a unique key, only one form is used, preferably the current one.
    */
   forLookup(table: string, keyColumns: readonly string[], rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
@@ -92,8 +93,9 @@ export class LegacyKeys {
   }
 
   /**
-   * Returns the table's text columns, and the unique keys that include them. Earlier releases stored a large integer in
-   * a text column with a trailing '.0'. Returns null if the given rows cannot match such a stored value.
+   * Returns the table's text columns, and the unique keys that include them. These are needed to find large integers
+   * that earlier releases stored in a text column with a trailing '.0'. Returns null if the given rows cannot match
+   * such a stored value.
    */
   #tableFor(table: string, rows: PackedRows): TextKeyInfo | null {
     if (!rows.isUniform || !rows.values.some(isLargeInteger)) return null

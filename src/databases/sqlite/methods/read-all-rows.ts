@@ -16,12 +16,12 @@ export const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*
 
 /**
  * Returns all rows of a statement. If the statement fails, it is run again with a driver method whose errors have a
- * result code. Repeating a write is safe only inside a transaction, where the caller rolls back everything that a
- * failed statement has written.
+ * SQLite result code. Repeating a write is safe only inside a transaction, where the caller rolls back everything that
+ * a failed statement has written.
  *
- * Only a result code counts as proof that the file is corrupt. If the second run yields no code, only the statement
- * fails. This cannot cause a corrupt page to be overwritten, because SQLite refuses all further writes in a transaction
- * that has encountered a corrupt page.
+ * The database file is treated as corrupt only if a result code says so. If the second run yields no code, the error
+ * counts as a failure of this statement alone. Overlooking corruption in this way cannot cause a corrupt page to be
+ * overwritten, because SQLite refuses all further writes in a transaction that has encountered such a page.
  */
 export function allRows(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
   try {

@@ -26,7 +26,10 @@ const manifestPathOf = (home: string): string => `${home}.restore`
 /** Returns true if a restore of this home file has passed its commit point, but has not finished. */
 export const isBeingReplaced = (home: string): boolean => existsSync(manifestPathOf(home))
 
-/** Replaces the files atomically. The caller must hold home's lock, and must have synced the new files to disk. */
+/**
+ * Atomically replaces the app's SQLite files with new files. The caller must hold home's lock, and must have synced the
+ * new files to disk.
+ */
 export function replaceFiles(home: string, replacements: readonly Replacement[]): void {
   const manifest = manifestPathOf(home)
   // Store paths relative to home's folder. The next start may see that folder under a different path, for example in a container.

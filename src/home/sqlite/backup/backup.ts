@@ -52,7 +52,7 @@ export interface BackupResult {
   readonly queue: string | null
 }
 
-/** A point-in-time snapshot of one SQLite file, with its file marker. */
+/** A point-in-time snapshot of one SQLite file, with its file marker (the row that records the file's home and last batch). */
 interface FileSnapshot extends FileOptions {
   readonly snapshot: Snapshot
   readonly marker: FileMarker | null
@@ -157,8 +157,8 @@ function removeWal(path: string): void {
 
 /** Takes a snapshot of each of the app's SQLite files. Home's snapshot is last in the list. */
 async function takeSnapshots(home: string): Promise<{ readonly snapshots: readonly FileSnapshot[]; readonly isRunning: boolean }> {
-  // Check on every attempt to take the snapshots whether the app is running, because an app that is starting may be killed
-  // between attempts.
+  // Each attempt to snapshot the SQLite files checks again whether the app is running, because an app that is starting may be
+  // killed between attempts.
   for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {
     if (isBeingReplaced(home)) finishRestore(home)
     const release = acquireSharedLock(home)
@@ -229,7 +229,7 @@ function finishRestore(home: string): void {
   }
 }
 
-/** Computes the SHA-256 checksums of the copies, and returns the content for `sumsFile`. */
+/** Computes the SHA-256 checksums of the backup files, and returns the content of the checksum file (`sumsFile`). */
 async function sumsOf(copies: readonly FileOptions[], isRunning: boolean, onProgress: OnProgress): Promise<string> {
   const [throttle, yieldToLoop] = [createThrottle(isRunning), createThrottle(false)]
   const sizes = copies.map(({ path }) => statSync(path).size)

@@ -1,7 +1,10 @@
 /** The progress of a backup or a restore. */
 
 export interface CopyProgress {
-  /** The phases run in the listed order. A restore computes the checksums while it copies, and has no 'checking' phase. */
+  /**
+   * The phases of a backup or a restore run in the listed order. A restore computes the checksums while it copies, and
+   * has no 'checking' phase.
+   */
   readonly phase: 'copying' | 'completing' | 'summing' | 'checking'
   /**
    * The progress of the current phase of the backup or restore, summed over all files. Null while SQLite does the work,

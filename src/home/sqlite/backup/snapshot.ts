@@ -84,7 +84,7 @@ export class Snapshot {
       if (this.#wal.read(frame, headerBytes + index * frame.length) < frame.length)
         throw new HeadraceError('data-corrupt', `The WAL ${this.#path}-wal was truncated while it was being read. No backup was made.`)
       const page = frame.readUInt32BE(0)
-      // Skip pages past the end of the database, which may have shrunk since this frame was written.
+      // Skip pages past the end of the database, which may have shrunk since this WAL frame was written.
       if (page <= this.#pages) yield { at: (page - 1) * this.#pageBytes, bytes: frame.subarray(frameHeaderBytes) }
     }
   }

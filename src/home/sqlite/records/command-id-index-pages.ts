@@ -53,9 +53,11 @@ export class IdPages {
   readonly #file: AppFile
   readonly #index: FingerprintIndex | null
   /**
-   * For each stored page of command ids, the number of the last outcome row that the page refers to. The in-memory
-   * index maps hashes of ids to page numbers. In that index, the first of these pages has the number `#dropped`. The
-   * ids that are not yet in a page are indexed under the number that follows the last page.
+   * For each stored page of command ids, the number of the last outcome row that the page refers to.
+   *
+   * The in-memory index maps hashes of ids to page numbers. The first page in this list has the number `#dropped`,
+   * which counts the pages that have been deleted. The ids that are not yet in a page are indexed under the number that
+   * follows the last page.
    */
   readonly #lastRows: number[] = []
   #dropped = 0

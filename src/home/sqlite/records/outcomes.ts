@@ -100,8 +100,8 @@ export class Outcomes {
   delete(ids: readonly string[]): void {
     const deleted = new Set(ids)
     for (const n of this.#rowsOf(ids)) {
-      // Leave the deleted outcome's id in the row, so that the row still has as many entries as the index of command ids
-      // (command-id-index-pages.ts) lists for it.
+      // One table row stores several outcomes. Leave the deleted outcome's id in its row, so that the row's number of entries
+      // still matches the index of command ids (command-id-index-pages.ts).
       const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
       this.#file.statement('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }

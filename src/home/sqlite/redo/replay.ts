@@ -34,8 +34,9 @@ function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableCha
   const table = storedTable(prepare, name)
   if (table.columns.length < isKey.length) return false
   const columns = table.columns.slice(0, isKey.length)
-  // A change in a changeset always includes the values of the key columns. The SQL expressions for these values must not refer to
-  // the stored row, or SQLite could not use the index to find it.
+  // If a changeset omits a column's old value, use the value in the stored row instead. Key columns need no such default, because
+  // a changeset always includes them. Their SQL expressions must not refer to the stored row, or SQLite could not use the index
+  // to find that row.
   const oldValues = columns.map((column, index) => valueSql(index, isKey[index] ? 'null' : `t.${column}`))
   const row = `${table.target} as t where (${columns}) is (${oldValues})`
   const next = table.columns.map((column, index) =>
@@ -65,9 +66,9 @@ function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableCha
 }
 
 /**
- * Returns true if a key column holds a real with a whole value, such as 1.0. A SQLite session sees such a key as an
- * integer when the row is inserted, and as a real when the row is updated. In addition to the insert of the final row,
- * it then reports an old row that never existed in the file.
+ * Returns true if a key column holds a REAL with a whole value, such as 1.0. SQLite's session extension, which records
+ * changes, sees such a key as an integer when the row is inserted, and as a REAL when the row is updated. Its changeset
+ * then contains the insert of the final row, and also an old row that never existed in the file.
  */
 function hasWholeRealKey(row: Values, isKey: readonly boolean[]): boolean {
   return row.some((value, index) => isKey[index] && Number.isInteger(value))

@@ -40,13 +40,14 @@ const keyColumns = `
   where t.schema = 'main' and t.type = 'table' and i.origin = 'pk' and c.key`
 
 /**
- * Refuses a primary key whose collation distinguishes more values than its column's collation does. A SQLite session
- * looks up rows with the column's collation, so it could read the wrong row.
+ * Refuses a primary key whose collation distinguishes more values than its column's collation does. SQLite's session
+ * extension, which records the changes for redo, looks up rows with the column's collation. So it could read the wrong
+ * row.
  */
 function refuseLooseKeys(file: AppFile): void {
   for (const { name, column, collation } of file.statement(keyColumns).all() as { name: string; column: string; collation: string }[]) {
-    // No pragma reports the collation of a column. A column of a compound select inherits the collation, so test comparisons on
-    // such a select reveal it.
+    // No pragma reports the collation of a column. But a column of a compound select inherits that collation. So build such a
+    // select, and compare sample strings to find out which collation applies.
     const probe = `select case when k = 'A' then 'NOCASE' when k = 'a ' then 'RTRIM' end as own
       from (select ${quoted(column)} as k from main.${quoted(name)} where 0 union all select 'a')`
     if (whyNotPrepared(file, probe) !== null) continue
@@ -61,9 +62,9 @@ function refuseLooseKeys(file: AppFile): void {
 }
 
 /**
- * Blocks updates to tables whose indexes use a collation or function that only another program defines. On such a
- * table, SQLite allows only updates of the other columns, and redo could not replay these updates. Temporary triggers
- * refuse the updates. The table itself is not refused, because the app may never use it.
+ * Blocks updates to tables whose indexes use a collation or function that only another program defines. SQLite itself
+ * still allows updates of the columns outside those indexes, but redo could not replay these updates. So temporary
+ * triggers refuse them. The mere existence of such a table is not an error, because the app may never use it.
  */
 export function refuseForeignIndexes(file: AppFile): void {
   const tables = file.statement("select distinct tbl_name as name from sqlite_master where type = 'index'").all() as { name: string }[]

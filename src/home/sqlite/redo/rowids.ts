@@ -21,8 +21,8 @@ export class RowidRecorder {
   }
 
   /**
-   * Creates the temporary triggers for the current tables. The caller must have dropped the old triggers, and must have
-   * no transaction open.
+   * Creates the temporary triggers that record the rowids of changed rows in the current tables. The caller must have
+   * dropped the old triggers, and must have no transaction open.
    */
   watch(prepare: Prepare): void {
     const { database } = this.#file

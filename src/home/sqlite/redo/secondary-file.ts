@@ -28,8 +28,9 @@ import { type Prepare, quoted } from './replay-table-metadata.ts'
 const numbersTable = 'headrace_numbers'
 
 /**
- * Records the last applied batch in a SQLite file that lacks Headrace's current metadata row (the file marker), such as
- * a file from the first release. `table` stores that batch number, and changes to it are skipped when redo is replayed.
+ * Records which batch was last applied to an old SQLite file, such as a file from the first release. Such a file lacks
+ * the metadata row that Headrace now uses for this purpose. `table` stores the batch number instead, and changes to
+ * that table are skipped when redo is replayed.
  */
 interface LegacyMarker {
   readonly table: string

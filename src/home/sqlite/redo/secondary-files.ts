@@ -68,8 +68,8 @@ export class SecondaryFiles {
   }
 
   /**
-   * Checkpoints every file, which syncs it to disk. Returns the last batch of each file, or null if a reader or a full
-   * disk prevents a complete checkpoint.
+   * Checkpoints every SQLite file other than home, which syncs the file to disk. Returns the last batch of each file,
+   * or null if a reading connection or a full disk prevents a complete checkpoint.
    */
   checkpoint(): Map<string, number> | null {
     const batches = new Map<string, number>()
@@ -122,9 +122,9 @@ export class SecondaryBatch {
   }
 
   /**
-   * Commits the files after home has committed. Returns true if every file has the batch, and false if a file could not
-   * commit because the disk is full. Any other failure throws 'storage-failed', which stops home. The batch is not
-   * lost, because home has its redo.
+   * Commits the batch in the app's other SQLite files, after home has committed. Returns true if every file has the
+   * batch, and false if a file could not commit because the disk is full. Any other failure throws 'storage-failed',
+   * after which this process stops using home. The batch is not lost, because home has its redo.
    */
   commit(): boolean {
     let failure: HeadraceError | null = null

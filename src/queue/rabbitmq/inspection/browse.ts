@@ -30,8 +30,8 @@ export const browseMax = 10_000
 /** The largest prefetch that AMQP's 16-bit count allows. It is used for queues that are only inspected and have no regular consumer. */
 export const prefetchMax = 65_535
 /**
- * How long to wait for the unacknowledged messages of an inspection to return to their queue, and the polling interval
- * during that wait. Both are in milliseconds.
+ * Inspecting a queue consumes its messages without acknowledging them. These values are the maximum wait for those
+ * messages to return to the queue afterwards, and the polling interval during that wait. Both are in milliseconds.
  */
 const requeueWaitMs = 2_000
 const requeuePollMs = 5
@@ -45,8 +45,8 @@ export interface BrowseOptions {
   /** The prefetch count that the queue's consumers use. */
   readonly prefetch: number
   /**
-   * How long to wait for the next message, in milliseconds. After this time, the missing messages are assumed to have
-   * expired, and the inspection proceeds with fewer messages than it counted.
+   * How long to wait for the next message while browsing a queue, in milliseconds. After this time, the messages that
+   * were counted in the queue but have not arrived are assumed to have expired, and browsing proceeds without them.
    */
   readonly quietMs: number
   /** The channel from `withInspectionLock`, if the caller already holds the lock for inspecting the topic's queues. */

@@ -51,9 +51,10 @@ export async function findPartitions(
 }
 
 /**
- * Returns true if a topic was created in the first release's format. Such a topic has an intake (input) queue but no
- * delay queues. Declaring such a topic creates a `first-format` exchange, which records the format, before it adds
- * delay queues. A new topic gets its intake queue only after its delay queues.
+ * Returns true if a topic was created in the format of Headrace's first release, which has an intake (input) queue but
+ * no delay queues. When a later release declares such a topic, it first creates a `first-format` exchange to record the
+ * format, and then adds the delay queues. A new topic is never mistaken for an old one, because it gets its intake
+ * queue only after its delay queues.
  */
 export async function hasFirstFormat(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<boolean> {
   const isPresent = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)

@@ -21,7 +21,8 @@ const retryBaseMs = 10
 const retryMaxMs = 80
 /**
  * How long a queue's cached message count may be used while an inspection of the queue prevents a current count, in
- * milliseconds. By default, the broker closes the connection of a frozen process sooner than this.
+ * milliseconds. If the inspecting process freezes, the broker by default closes its connection within this time, which
+ * ends the inspection.
  */
 const countAgeMsMax = 120_000
 

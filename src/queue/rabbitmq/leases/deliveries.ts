@@ -87,7 +87,10 @@ export class Deliveries {
     return first
   }
 
-  /** Returns the messages at positions `first` to `last` that have not been taken yet, and excludes them from later calls of `take`. */
+  /**
+   * Returns the messages at positions `first` to `last` that `take` has not yet handed to the consumer. Later calls of
+   * `take` skip these messages.
+   */
   withdraw(last: number, first = 0): Delivered[] {
     const withdrawn: Delivered[] = []
     for (const { untaken } of this.#sources.values()) {
@@ -110,8 +113,8 @@ export class Deliveries {
 
   /**
    * Returns the next messages. If none can be taken now, returns the number of milliseconds to wait before calling
-   * again. While the broker is expected to deliver a message of a priority whose turn comes first, messages of the
-   * other priorities are held back.
+   * again. The message priorities take turns. If the priority whose turn it is has no message yet, but the broker is
+   * expected to deliver one, the other priorities must wait.
    */
   take(messagesMax: number, bytesMax: number): Delivered[] | number {
     let waitMs = 0

@@ -48,8 +48,8 @@ interface LeaseRecord {
   readonly nonce: string
   readonly epoch: number
   /**
-   * The highest position that may have been assigned to a message of the partition. It is 0 in a lease record that only
-   * requests the partition's lease (a claim).
+   * The highest position that may have been assigned to a message of the partition. It is 0 if this record is only a
+   * request for the partition's lease (`kind` is 'claim').
    */
   readonly reserved: number
   readonly isHeld: boolean
@@ -70,8 +70,8 @@ const claimsMax = 6
  */
 const positionsBlock = 2 ** 30
 /**
- * The message that records a lease's state is replaced when it reaches the lower of two ages: a fixed time in
- * milliseconds, and a fraction of the broker's consumer timeout.
+ * The maximum age of the broker message that stores a lease's state. The message is then replaced. The age is limited
+ * both by a fixed time in milliseconds and by a fraction of the broker's consumer timeout.
  */
 const recordAgeMaxMs = 4 * 60_000
 const recordAgeShare = 1 / 4
@@ -202,8 +202,8 @@ export class LeaseToken {
   async #claim(): Promise<boolean> {
     const consuming = this.#channel.consume(this.#queue, (raw) => this.#onDelivery(raw))
     await brokerCall(this.#host.options, `consuming '${this.#queue}'`, consuming)
-    // Send the message that claims the lease several times. The current holder discards such messages, so if it releases the
-    // lease in the meantime, the first ones are already gone.
+    // Repeat the message that requests the lease. The current lease holder receives and discards such messages, so only a message
+    // that arrives after it has released the lease can succeed.
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
       if (this.#lifetime.isClosed || claims >= claimsMax) return false
     const records = [...this.#heldRecords].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
@@ -255,7 +255,10 @@ export class LeaseToken {
     return this.#writes.run()
   }
 
-  /** Replaces the message in the lease's queue that stores the state of the lease. Returns false if the lease is lost. */
+  /**
+   * Writes the current state of the lease. The state is stored as a message in a dedicated queue, and the new message
+   * replaces the previous one. Returns false if the lease is lost.
+   */
   async #write(): Promise<boolean> {
     const attemptCounts = Object.fromEntries(this.#attemptCounts)
     const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isReleased, tries: attemptCounts } as const

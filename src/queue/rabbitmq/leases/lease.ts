@@ -43,9 +43,9 @@ export const finishMsMax = 5_000
 const ageChecksPerTimeout = 30
 
 /**
- * The AMQP consumer tag of a lease's first consumer. A lease on an ordered partition uses the tag for that partition. A
- * lease on the messages without a key uses it for the `again` queue, which holds messages that were interrupted by
- * crashes.
+ * The AMQP consumer tag of the first subscription that a lease opens. A lease on an ordered partition uses this
+ * subscription to read that partition. A lease on the messages without a key uses it to read the `again` queue, which
+ * holds messages that were interrupted by crashes.
  */
 export const firstTag = 'headrace'
 
@@ -70,8 +70,9 @@ export abstract class RabbitLease implements QueueLease {
   /** The position that was assigned to the most recently delivered message. */
   protected lastPosition: number
   /**
-   * The number of acknowledgements that may not have reached the quorum queue yet. The broker forwards about thirty
-   * immediately, and forwards the rest after those have been written to disk.
+   * The number of acknowledgements that may not have reached the quorum queue yet. The broker passes about thirty
+   * acknowledgements to that queue immediately. It passes on the rest only after the first ones have been written to
+   * disk.
    */
   protected unflushedAcks = 0
   readonly #wakeup = new Wakeup()
@@ -101,8 +102,8 @@ export abstract class RabbitLease implements QueueLease {
   abstract record(records: readonly Tried[]): Promise<boolean>
   abstract putBack(message: QueueMessage, counts: Tries, delayMs: number): Promise<void>
   /**
-   * Has the broker deliver this lease's long-held messages anew, so that no delivery stays unacknowledged until the
-   * broker's consumer timeout. `lifetime.settled()` waits for such a refresh if one is in progress.
+   * Makes the broker redeliver the messages that this lease has held for a long time, so that no delivery reaches the
+   * broker's timeout for unacknowledged messages. `lifetime.settled()` waits for such a refresh if one is in progress.
    */
   protected abstract refresh(): Promise<void>
   /** Removes a message from `deliveries` when the message is acknowledged. */

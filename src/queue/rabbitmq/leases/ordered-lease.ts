@@ -3,12 +3,13 @@
  * holder at a time.
  *
  * The broker closes a consumer that leaves a message unacknowledged for longer than the consumer timeout. A smaller
- * prefetch would not avoid this timeout. Other keys would be stuck behind a slow key, and consumers with different
- * prefetch counts would reorder the messages (see `queue/rabbitmq/inspection/browse.ts`).
+ * prefetch would not avoid this timeout, and has two drawbacks. Other keys would be stuck behind a slow key, and
+ * consumers with different prefetch counts would reorder the messages (see `queue/rabbitmq/inspection/browse.ts`).
  *
- * Instead, the lease *refetches* its messages. It closes its channel and receives the same messages, in the same order,
- * on a new channel. This is safe because the token keeps all other consumers out. During a refetch, handlers keep
- * running, positions stay the same, and acknowledgements wait. If a different message arrives, the lease is lost.
+ * To avoid the timeout, the lease *refetches* its messages. It closes its channel and receives the same messages, in
+ * the same order, on a new channel. This is safe because the token keeps all other consumers out. During a refetch,
+ * handlers keep running, positions stay the same, and acknowledgements wait. If a different message arrives, the lease
+ * is lost.
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { detach } from '../../../std/async/detach.ts'

@@ -155,9 +155,9 @@ export class SharedLease extends RabbitLease {
     this.#clearParked()
     const fresh = this.deliveries.all().filter(({ raw }) => !raw.fields.redelivered)
     await this.#sendBack(fresh.map((held) => parked.get(held) ?? requeueUnstarted(held)))
-    // The broker may still be buffering acknowledgements. They were sent one by one, because unacknowledged messages lie between
-    // the acknowledged ones. Cancelling a consumer would prove that the broker has passed them all to its queues. But no consumer
-    // is left, so wait for a fixed time.
+    // Wait a fixed time for the broker to pass its buffered acknowledgements on to its queues. There may be many of them: they
+    // had to be sent one by one, because unacknowledged messages lie between the acknowledged ones. Cancelling an AMQP consumer
+    // would confirm that the queues have them all, but no consumer is left to cancel.
     if (this.unflushedAcks > immediateAcksMin) await pause(ackFlushMs)
   }
 
@@ -263,8 +263,9 @@ export class SharedLease extends RabbitLease {
   }
 
   /**
-   * Waits until a consumer's prefetch is full or its queue is empty. A message that the broker sends while the consumer
-   * is being cancelled would count as interrupted.
+   * Waits until a consumer's prefetch is full or its queue is empty, so that the broker stops sending it messages. A
+   * message that is sent while the consumer is being cancelled would be redelivered, and would wrongly count as
+   * interrupted by a crash.
    */
   async #waitUntilFilled(tag: string, queue: string): Promise<void> {
     const held = (): number => this.deliveries.all().filter(({ raw }) => raw.fields.consumerTag === tag).length

@@ -26,7 +26,8 @@ export interface WindowBounds {
 
 /**
  * The initial size of the confirm window (the limit on published but unconfirmed messages). A broker with a dedicated
- * disk needs this size. A window that is too large costs little, but a window that is too small reduces throughput.
+ * disk needs this size to reach its full throughput. A window that is too large costs little, but a window that is too
+ * small reduces throughput.
  */
 const startSize = 1_024
 /**

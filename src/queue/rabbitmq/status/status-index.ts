@@ -101,8 +101,8 @@ export class StatusIndex {
     const status = report?.text ?? null
     const { state, death } = parseStatus(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
-    // A message can be published or redriven several times. The status field `death` says which of those times ended as a dead
-    // letter, but consumers of version 0.2.0 do not write that field.
+    // A message can enter the queue several times, by being published or redriven. The `death` field of its status says after
+    // which of those entries the message became a dead letter. Consumers of version 0.2.0 do not write that field.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
     if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }

@@ -31,13 +31,13 @@ import { headerText } from '../message-format.ts'
 
 const groupHeader = 'headrace:group'
 /**
- * The `message_id` of a note, an entry in the status stream that records an operation such as a publish or a purge. It
- * cannot collide with a real message id, because ids contain no spaces.
+ * The `message_id` of a note. A note is an entry in the RabbitMQ stream of message statuses, and records an operation
+ * such as a publish or a purge. This id cannot collide with a real message id, because real ids contain no spaces.
  */
 const noteId = 'a note'
 /**
- * The prefix of the `message_id` of a sentinel entry that a reader appends to the stream of message statuses. When the
- * reader receives its own sentinel, it has read all earlier entries.
+ * The prefix of the `message_id` of a sentinel entry. A process that reads the stream of message statuses appends a
+ * sentinel to that stream. When it receives its own sentinel, it has read all earlier entries.
  */
 const markPrefix = 'mark '
 /**
@@ -61,8 +61,8 @@ export class StatusLog {
    */
   #declared: Promise<void> | null = null
   /**
-   * The in-memory index of message statuses, which the current reader of the status stream fills. It is reset to null
-   * as soon as that reader stops.
+   * The in-memory index of message statuses. It is filled by a consumer of the RabbitMQ stream that stores the
+   * statuses, and is reset to null as soon as that consumer stops.
    */
   #index: Promise<StatusIndex> | null = null
   #wasUsed = false
@@ -126,8 +126,9 @@ export class StatusLog {
   }
 
   /**
-   * Waits until the stream reader has read all current entries, or has stopped. A stopped reader needs no catching up,
-   * because the next reader reads the whole stream.
+   * Waits until this process has read all current entries of the stream of message statuses, or has stopped reading the
+   * stream. In the second case there is nothing to wait for, because reading later restarts from the beginning of the
+   * stream.
    */
   catchUp(): Promise<void> {
     return this.#catchUps.run()
@@ -225,8 +226,9 @@ export class StatusLog {
       await this.#consume(channel, reader, (raw) => {
         if (raw.properties.messageId === mark) return caughtUp.resolve(true)
         bytes += String(raw.properties.messageId).length + raw.content.length
-        // The reader has caught up with the status stream when it reads an end mark that it appended itself. If it has read more
-        // bytes than the stream can hold, the broker must already have dropped that mark, so stop waiting for it.
+        // This process has appended an end mark to the RabbitMQ stream of message statuses, and has caught up once it reads that
+        // mark back. If it has read more bytes than the stream can hold, the broker must already have dropped the mark, so stop
+        // waiting for it.
         if (bytes > 2 * statusLogBytes) caughtUp.resolve(true)
         try {
           this.#applyEntry(index, raw)
