@@ -264,7 +264,7 @@ export class MemoryParticipant implements Participant {
     }
   }
 
-  /** The sessions that still have a delayed call in flight, although their client has given up on the call. */
+  /** The sessions whose client has given up on a call that will still take effect, because the `late` fault was injected. */
   readonly #lateSessions = new Set<Session>()
 
   async #commit(session: Session, decision: Decision | undefined): Promise<void> {

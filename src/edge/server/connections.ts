@@ -90,7 +90,7 @@ export function createIdleSweeper(server: Server, lifetime: Lifetime): () => voi
   })
   const sweep = (): void => {
     if (server.listening) return
-    // Node treats a connection as idle even if its response is still in the write buffer. It does not treat a connection as idle
+    // Node.js treats a connection as idle even if its response is still in the write buffer. It does not treat a connection as idle
     // if the client never sent a byte.
     if ([...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
     for (const socket of sockets) if (socket.bytesRead === 0) socket.destroy()

@@ -25,7 +25,7 @@ export interface LeaseKey {
 type BatchedQuery = (request: object) => Promise<QueueRow | undefined>
 
 /**
- * How long polling requests are collected so that they share one SQL statement, in milliseconds. Consumers' timers that
+ * The time for which polls are collected so that they share one SQL statement, in milliseconds. Consumers' timers that
  * are aligned to the same tick fire within this window.
  */
 const batchWindowMs = 5

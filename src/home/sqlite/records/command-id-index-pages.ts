@@ -53,7 +53,7 @@ export class IdPages {
   readonly #file: AppFile
   readonly #index: FingerprintIndex | null
   /**
-   * For each stored page of command ids, the number of the last outcome row that the page refers to.
+   * One entry for each page (a stored block of id hashes): the last row of the outcome table that the page covers.
    *
    * The in-memory index maps hashes of ids to page numbers. The first page in this list has the number `#dropped`,
    * which counts the pages that have been deleted. The ids that are not yet in a page are indexed under the number that
