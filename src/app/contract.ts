@@ -54,12 +54,15 @@ export interface DeadLetterBox {
   /**
    * Queues the dead letter's command again, ahead of the commands that are waiting behind it.
    *
-   * An id is applied only once, so the dead letter is dropped instead if the same id has been resent in the meantime.
-   * The promise then resolves with 'decided' if the resent command was applied or rejected, or with 'waiting' if it is
-   * still waiting. Throws 'dead-letter-unknown'.
+   * An id is applied only once. So if the same id has been resent in the meantime, and the resent command was applied
+   * or rejected or is still waiting, the dead letter is dropped instead. The promise then resolves with 'decided' if
+   * the resent command was applied or rejected, or with 'waiting' if it is still waiting. Throws 'dead-letter-unknown'.
    */
   redrive(position: number): Promise<'waiting' | 'decided' | undefined>
-  /** Deletes the dead letter without retrying it, and unblocks its key. Throws 'dead-letter-unknown'. */
+  /**
+   * Deletes the dead letter without retrying it. This unblocks its key, unless another dead letter blocks the key.
+   * Throws 'dead-letter-unknown'.
+   */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<(BlockedKey & InPartition)[]>
 }

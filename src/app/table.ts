@@ -42,7 +42,10 @@ export type TableKey<R, Key extends keyof R, All = Key> = Key extends unknown
 
 /** The read methods of a table, which are available to queries and commands. */
 export interface TableReader<R, Key extends keyof R> {
-  /** Reads the row with this key, or returns null if there is no such row. In a command, the row stays locked until the commit. */
+  /**
+   * Reads the row with this key, or returns null if there is no such row. In a command, the row stays locked until the
+   * commit, unless the table is declared as `readOnly`.
+   */
   get(key: TableKey<R, Key>): Promise<Readonly<R> | null>
   /** Reads all rows whose columns equal these values, ordered by key. Fails if more than 10,000 rows match. */
   find(where: { readonly [Column in keyof R]?: NonNullable<R[Column]> }): Promise<Readonly<R>[]>

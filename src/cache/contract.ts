@@ -187,8 +187,9 @@ export interface CacheBus {
 
 export interface BusListener {
   /**
-   * True if this node must not miss any cache invalidation while it holds a lease from the invalidation bus. The bus
-   * may lose track of which nodes hold such leases. In that case, `publish` also waits until those leases have expired.
+   * True if nodes must not miss any cache invalidation while they hold a lease from the invalidation bus. The bus may
+   * lose track of which nodes hold such leases. Only if `strict` is true does `publish` then also wait until those
+   * leases have expired.
    */
   readonly strict?: boolean
   /** Applies a message from another node. The message must have taken full effect when this method returns. */

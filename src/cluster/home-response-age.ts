@@ -1,8 +1,8 @@
 /** Measures the age of a response from home, even if the process was paused or the machine slept after the request was sent. */
 
 /**
- * A response from home is considered stale if it takes longer than this many milliseconds. The limit is below the
- * heartbeat timeout after which other nodes take over from the owner.
+ * A response from home is considered stale if it takes this many milliseconds or longer. The limit does not exceed
+ * `heartbeatTimeoutMs` in `election.ts`, after which other nodes take over from the owner.
  */
 const responseAgeMsMax = 2_000
 

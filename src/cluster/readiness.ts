@@ -75,7 +75,10 @@ export class NodeReadiness {
     this.#recordFailure(error, stabilizationMs)
   }
 
-  /** The problem that this node reports in its heartbeats. The problem affects readiness only while home lists this node as the owner. */
+  /**
+   * The problem that this node reports in its heartbeats. The problem affects readiness only while home lists this node
+   * as the owner, or lists no owner.
+   */
   get localProblem(): string | undefined {
     return (this.#dependencies.ownerProblem() ?? this.#ownerFailure.reason)?.slice(0, reasonCharactersMax)
   }

@@ -45,8 +45,8 @@ export type InternalSelectOptions = SelectOptions & { readonly keepsKeys?: boole
 
 export interface InsertOptions {
   /**
-   * The action for a row whose key already exists: 'fail' makes the call throw, and 'ignore' leaves the existing row
-   * unchanged. Default: 'fail'.
+   * The action for a row whose key already exists: 'fail' makes the call throw and fails the batch, and 'ignore' leaves
+   * the existing row unchanged. Default: 'fail'.
    */
   readonly onConflict?: 'fail' | 'ignore' | undefined
 }

@@ -108,8 +108,9 @@ export interface RedriveResult {
    */
   readonly known: KnownId['known'] | undefined
   /**
-   * True if the dead letter's key was blocked and its commands now resume. The result of `drop` has the same field. If
-   * the redrive queued the command again, the key resumes unless another dead letter still blocks it.
+   * True if the commands of the dead letter's key now resume. Always false while another dead letter blocks the key.
+   * Otherwise it is true if the redrive queued the command again, or if the dead letter was dropped and had blocked its
+   * key. The result of `drop` has the same field.
    */
   readonly blocked: boolean
 }
@@ -407,7 +408,7 @@ export interface Home {
   redrive(positions: readonly number[], wanted?: (deadLetter: DeadLetter) => boolean): Promise<RedriveResult[]>
   /**
    * Deletes a dead letter. The command's outcome stays 'failed'. If the dead letter blocked its key, the key resumes
-   * (`retryAt` 0). Returns null if the dead letter does not exist.
+   * (`retryAt` 0) unless another dead letter blocks the key. Returns null if the dead letter does not exist.
    */
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null>
 

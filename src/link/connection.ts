@@ -126,8 +126,9 @@ export class Connection implements ReplyChannel {
       else if (verdict === 'guilty')
         each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input."))
       else {
-        // This call may have crashed the previous owner, so start it alone, after all earlier calls from the edge. If it crashes
-        // this process too, the next owner can then identify it.
+        // This call may have crashed the previous owner, or it comes from an operator. Start it alone, after all earlier calls
+        // from the edge. If a client's call crashes this process, the next owner can then identify it. An operator's call is not
+        // tracked.
         this.#startAll(together.splice(0), watch, false)
         this.#startAll([each], each.isFromCaller ? watch : undefined, verdict === 'suspect')
       }

@@ -216,8 +216,8 @@ export type ListedDeadLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
 
 export interface RedrivePage {
   /**
-   * The result for each dead letter that this call processed, in request order. A call may process only the first of
-   * the requested dead letters.
+   * The result for each dead letter that this call processed, in request order. The list is shorter than the request if
+   * the remaining dead letters did not fit into this call.
    * - 'dropped': the letter's id has been reused, so the letter was dropped.
    * - 'gone': the letter had already been redriven or dropped.
    * - 'later': there is no capacity for the letter yet, and later letters of the same key must not be redriven before
@@ -257,7 +257,7 @@ export interface Operations {
    * position. Repeating the call does not redrive any letter twice.
    */
   redriveMany?(deadLetters: readonly ListedDeadLetter[]): Promise<RedrivePage>
-  /** Discards a dead letter and unblocks its key. Throws 'dead-letter-unknown'. */
+  /** Discards a dead letter. This unblocks its key, unless another dead letter blocks the key. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<BlockedKey[]>
   /** Lists the dead events, which are the events that could not be published and were set aside. */

@@ -20,7 +20,10 @@ export interface ReconnectingSocketDependencies {
   readonly connect: () => Socket | null
   /** Reads one message from the frame. If this callback throws, the connection is closed. */
   readonly onMessage: (frame: Frame, socket: Socket) => void
-  /** Pings the owner for `startKeepalive`. Returns false, without sending a ping, if no call is waiting for a reply. */
+  /**
+   * Pings the owner for `startKeepalive`. Returns false if no reply is expected, which means that no call is waiting
+   * and no ping was sent.
+   */
   readonly sendPing: () => boolean
   /** Called each time a connection closes. */
   readonly onClose: () => void

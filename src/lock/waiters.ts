@@ -5,12 +5,14 @@
  * queued in the engine, and is woken by a notification. It repeats the request only in these cases:
  *
  * - The blocking lease should have expired. Or the waiter may have been granted the lock without receiving the
- *   notification, and two thirds of that lease would have elapsed by now. Only this process's oldest waiter for the key
- *   sends this poll, so there is one call per key and lease. If the holder has died, the poll also makes the engine
- *   pass the lock to the next waiter.
+ *   notification, and two thirds of that lease would have elapsed by now. If the engine reports lost notifications
+ *   (`tellsGaps`), only this process's oldest waiter for the key sends this poll, so there is one call per key and
+ *   lease. Otherwise every waiter polls. If the holder has died, the poll also makes the engine pass the lock to the
+ *   next waiter.
  * - Half of the waiter's wait time has elapsed. The key may have passed to a holder with a shorter lease, and that
  *   holder may have died.
- * - Notifications may have been lost (a *gap*), or the waiter's request failed with a transient error.
+ * - Notifications may have been lost (a *gap*), the waiter's request failed with a transient error, or a granted lease
+ *   could not be confirmed.
  *
  * Repeating a request is harmless, because the engine identifies the waiter by its id.
  *

@@ -13,7 +13,10 @@ export interface Command {
   readonly entry: Entry
   /** The command's definition. Null if the app no longer defines a command with this name. */
   readonly definition: AnyCommand | null
-  /** The validated input. Null if another owner accepted the command, in which case the input is validated again. */
+  /**
+   * The validated input. Null if the command was read from home, or if it was accepted earlier but failed validation
+   * when the command queue delivered it. The input is then validated again.
+   */
   readonly validated: ValidatedInput | null
   /** The time at which the command reached this process, on the monotonic clock. */
   readonly takenAt: number

@@ -250,8 +250,8 @@ export class ChildSupervisor<ChildConfig> {
       heartbeats: this.#heartbeatReaders.map((reader) => reader.read()),
     }
     const exitText = this.#killedByUs ? 'hung and was killed' : signal === null ? `exited with code ${code}` : `was terminated by ${signal}`
-    // A child process that wrote a heartbeat counts as having started successfully. It may have crashed on a command that was
-    // waiting in home, which is no reason to stop restarting the process.
+    // A child process that wrote a heartbeat and reported no error counts as having started successfully. It may have crashed on
+    // a command that was waiting in home, which is no reason to stop restarting the process.
     if (error === null && exit.heartbeats.some(({ sequence }) => sequence > 0)) ran = true
     if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${exitText} before it was ready.`)
     if (error === null && !this.#lifetime.isClosed) log.error({ pid: child.pid }, `The ${name} ${exitText}. It is being restarted.`)

@@ -84,7 +84,8 @@ export interface Delivery<T = unknown> {
   readonly signal: AbortSignal
   /**
    * Reports the handler's progress to callers that are watching the message's status. Pass plain data, as often as you
-   * like, until this attempt ends. Has no effect unless the message was published with `track`.
+   * like, until this attempt ends. Has no effect unless the message was published with `track`, or its topic has
+   * `reusesIds`.
    */
   readonly progress: (value: unknown) => void
 }

@@ -81,8 +81,8 @@ export class Tags {
   }
 
   /**
-   * Returns a number that changes whenever one of these cache tags is invalidated, by this process or by another node.
-   * In rare cases, invalidating another tag also changes the number.
+   * Returns a number that changes whenever this process invalidates one of these cache tags, or the bus reports that
+   * another node has done so. In rare cases, invalidating another tag also changes the number.
    */
   changesOf(tags: readonly string[]): number {
     let changes = this.#clearCount

@@ -70,8 +70,8 @@ export class NamespaceEras {
    */
   ensureEra(store: GuardedStore): true | Promise<boolean> {
     const known = this.#eras.get(store)
-    // While the invalidation bus is disconnected, a `clear()` of the cache may have completed at any time, even after a pending
-    // fetch was sent. So always fetch the namespace's era (a token that `clear()` changes) again.
+    // The invalidation bus is disconnected and `whenBusLost` is 'bypass'. A `clear()` of the cache may have completed at any
+    // time, even after a pending fetch was sent. So always fetch the namespace's era (a token that `clear()` changes) again.
     if (!this.#core.isTrusted()) return this.#fetch(store, known)
     if (known !== undefined && this.#isRecent(known, 1)) {
       // Refresh the cached era (a token that changes whenever the namespace is cleared) in the background before it expires, so

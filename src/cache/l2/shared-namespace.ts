@@ -55,7 +55,7 @@ interface PutResult {
 
 /** A `set` call that is in progress. */
 export interface PendingSet {
-  /** Records the invalidations that arrive during the cache's `set` call. Created by `InFlightLoads.trackSet`. */
+  /** Records the invalidations that arrive during the cache's `set` call. Created by `InFlightLoads.watch`. */
   readonly flight: Flight
   readonly version: number | null
   /** The invalidations to send to the other nodes. */
@@ -327,8 +327,9 @@ export class SharedNamespace {
   async #fetchTagMarks(tags: readonly string[]): Promise<readonly TagSnapshot[] | null> {
     const { tags: local } = this.#local
     for (let read = 0; read < markReadsMax; read++) {
-      // Read the invalidation count of the cache tags before `#isUsable` checks them for undelivered invalidations. A concurrent
-      // invalidation is then always noticed: either that check finds it, or it changes the count afterwards.
+      // Read the invalidation count of the cache tags before `#isUsable` checks them for undelivered invalidations. If this
+      // process concurrently invalidates one of the tags without a version, this is then always noticed: either that check finds
+      // the invalidation, or the invalidation changes the count afterwards.
       const before = local.changesOf(tags)
       for (const tag of tags) {
         if (!(await this.#isUsable('tag', tag, this.#shards.storeFor(this.#storeKey(tag))))) return null

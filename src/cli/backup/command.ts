@@ -1,4 +1,7 @@
-/** `headrace backup` creates a complete copy of an app's SQLite databases while the app is running. */
+/**
+ * `headrace backup` creates a complete copy of an app's databases while the app is running. All of the app's databases
+ * must be SQLite files.
+ */
 import { existsSync, readdirSync } from 'node:fs'
 import { constants, getPriority, setPriority } from 'node:os'
 import type { Command } from 'commander'

@@ -77,7 +77,7 @@ export interface NodeCosts {
 
 /**
  * Describes what a load balancer may have distributed over the nodes during a load test: the number of connections, and
- * the number of requests per command key.
+ * the number of requests per key. A key here is one set of parameter values of the load test's query.
  */
 export interface BalancedRun {
   readonly connections: number

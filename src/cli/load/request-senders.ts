@@ -97,7 +97,7 @@ const retryMsMax = 1_000
 
 /**
  * Creates a sender that sends many commands in one request, each on a line with its id. A command is resent only if it
- * got no response, or was refused for lack of capacity.
+ * got no response, or a response with a retryable status, such as a refusal for lack of capacity.
  */
 export function bulkSender(transport: Transport, { command }: SenderOptions, commandsMax: number): Sender {
   const path = commandPath(command)

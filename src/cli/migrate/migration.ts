@@ -27,7 +27,7 @@ interface MigrationResult {
   readonly reached: boolean
   /** True if the migration succeeded. Null if the user requested only the checks (`--check`). */
   readonly migrated: boolean | null
-  /** Sentences that describe which of Headrace's tables `--schema` has moved to another PostgreSQL schema. */
+  /** Sentences that describe what `--schema` has done to move Headrace's tables to another schema (in MySQL, another database). */
   readonly moved: readonly string[]
   readonly error: { readonly code: string; readonly message: string } | null
   readonly findings: readonly Finding[]

@@ -105,8 +105,8 @@ async function resolveWithRetry(opened: Deployment, gid: string, verdict: DoubtV
       return await resolveDoubt(opened, gid, verdict)
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
-      // The safety rules for resolving a transaction manually have refused the operator's verdict (commit or abort). The command
-      // line itself is valid, so this is not a usage error.
+      // The safety rules for resolving a transaction manually have refused the operator's verdict (commit, abort or forget). The
+      // command line itself is valid, so this is not a usage error.
       if (error.code === 'option-invalid') throw new CliError(exitCodes.failed, 'resolve-refused', error.message)
       if (error.code === 'transaction-heuristic') throw new CliError(exitCodes.failed, error.code, error.message)
       if (error.code !== 'sql-busy' || performance.now() > deadline) throw error

@@ -85,8 +85,9 @@ export interface SchemaPlacement extends TableGroup {
    */
   readonly beforeSecond?: string
   /**
-   * Statements that run before Headrace's tables are created, but only if the first schema of the search path does not
-   * contain these tables yet.
+   * Statements that run before Headrace's tables are created, but only if the first schema of the search path has no
+   * such tables yet. Tables in another schema also count if they are associated with that first schema (see
+   * `schema.ts`).
    */
   readonly beforeFirst?: string
   /** The privileges that the migration script itself needs on each table. The script fails if row-level security restricts any of them. */

@@ -223,7 +223,7 @@ export class PostgresBranch implements Branch {
 
   /**
    * Runs the function `calls`, and sends all statements that it starts as one pipelined message. If `withCommit` is
-   * true, the statements are sent together with the COMMIT. See `Batch.together`.
+   * true, the statements are sent together with the COMMIT. See `Batch.pipelineCalls`.
    */
   pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     const message = new PipelinedCalls()

@@ -58,7 +58,10 @@ export class SqliteParticipant implements Participant {
     this.reader = readHandle((call) => this.#file.read(({ readMethods }) => readMethods.run(call)))
   }
 
-  /** Opens the file. Throws only errors that a retry cannot fix: the file belongs to an app, is unreadable, or is not a SQLite database. */
+  /**
+   * Opens the file. Ignores 'sql-busy' and 'disk-full', because a later call tries to open the file again. Throws any
+   * other error, for example if the file belongs to an app, is unreadable, or is not a SQLite database.
+   */
   async open(): Promise<void> {
     try {
       await this.#file.open()

@@ -40,7 +40,7 @@ export class FastPath implements ConnectionHandler {
   readonly #connections = new Set<FastPathConnection>()
   /**
    * The connection that is being handed over to Node's HTTP server. It is set only while Node parses a dummy request,
-   * which stands in for a request of this connection that is still in progress.
+   * which stands in for the earlier requests of this connection. The last of those requests may still be in progress.
    */
   #handingOver: FastPathConnection | null = null
 

@@ -53,8 +53,8 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   const input = bodyText(body as Buffer, edge.jsonDepthMax)
   const { tenant, caller } = sender
   const prompt = preference.waitMs > 0
-  // Check the throttle last. A request that passes uses up one of the limited number of commands that the edge may forward, and
-  // only the owner's response restores that allowance.
+  // Check the throttle last. A request that passes uses up one of the limited number of commands that the edge may forward. Apart
+  // from a slow refill over time, only the owner's response restores that allowance.
   const refusal = prompt ? edge.throttle.checkRefusal(command, tenant) : null
   if (refusal !== null) {
     sendProblem(reply, refusal.problem, refusal.text)

@@ -2,9 +2,10 @@
  * Converts errors to problem documents (RFC 9457). Every response that is neither a success nor an outcome is a problem
  * document, with a stable `code` from the error table.
  *
- * A client error is reported with the error's own message. A server error is reported only with the generic text from
- * the error table. Messages of unknown errors, file paths and SQL statements appear only in the log, where the
- * document's `instance` identifies the entry.
+ * A client error is reported with the error's own message. So is an error that only reports a limit or the state of the
+ * node, except 'not-ready'. Any other server error is reported only with the generic text from the error table.
+ * Messages of unknown errors, file paths and SQL statements appear only in the log, where the document's `instance`
+ * identifies the entry.
  */
 import { randomUUID } from 'node:crypto'
 import { STATUS_CODES } from 'node:http'

@@ -49,8 +49,8 @@ export class BatchNotes {
   }
 
   /**
-   * Home stores a row for each batch that wrote to this database server. Reads up to `pageMax` of these rows, starting
-   * with the lowest batch number.
+   * Reads up to `pageMax` rows of this object's kind, starting with the lowest batch number. These are either the notes
+   * in home, which record each batch that wrote to this database server, or the watermarks on that server.
    */
   async readFrom(log: Pick<DecisionLog, 'decisions'>): Promise<NotedBatch[]> {
     const rows = await log.decisions(this.#prefix, pageMax)

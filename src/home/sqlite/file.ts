@@ -272,7 +272,7 @@ export class AppFile {
     return log - checkpointed
   }
 
-  /** Runs a checkpoint. A failure is reported as an internal error, because no command is at fault. */
+  /** Runs a checkpoint. No command is at fault if it fails, so 'sql-failed' is reported as 'storage-failed'. */
   #checkpoint(mode: 'noop' | 'passive' | 'truncate'): WalPages {
     try {
       return this.#openWriter.checkpoint(mode)

@@ -40,7 +40,7 @@ export interface RedisLocksOptions extends RedisConnectionOptions {
   readonly tokenMemoryMs?: number | undefined
 }
 
-/** The number of Redis keys that one SCAN call examines. */
+/** The number of Redis keys that one SCAN call examines, and the maximum number of locks that a listing reads concurrently. */
 const scanKeys = 1_000
 const concurrentReadsMax = 200
 

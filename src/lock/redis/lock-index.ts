@@ -20,7 +20,7 @@ const retryMs = 1_000
  * lease is indexed only at its next extension.
  */
 const pendingEntriesMax = 100_000
-/** The maximum number of entries in one write to the index of lock acquisitions. */
+/** The maximum number of entries in one write to the index of lock acquisitions, and in one read of that index for a listing. */
 const writeEntriesMax = 1_000
 const readEntriesMax = 200_000
 

@@ -41,9 +41,9 @@ export class RedisLockNotifications {
   }
 
   /**
-   * Resolves once a waiter for this lock can no longer miss a notification unnoticed. From then on, either the
-   * notification arrives, or the `gap` callback reports that notifications may have been lost. Returns undefined if
-   * that is already the case.
+   * Resolves once this client has subscribed to the notifications for this lock. Returns undefined if it has already
+   * subscribed on a single server. On a single server, the `gap` callback reports any later loss of notifications. In a
+   * cluster, a loss is not reported, so waiters must poll.
    */
   ready(redisKey: string, forMs: number): Promise<void> | undefined {
     if (this.#connection.cluster) return this.#readyInCluster(redisKey, forMs)

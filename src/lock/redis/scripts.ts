@@ -48,8 +48,8 @@ local now = math.floor(us / 1000)
 `
 
 /**
- * The Lua pattern for the state of a lock with a single holder (a string that starts with `x`). Captures the token, the
- * retention time, the permits, the limit and the holder's id.
+ * The Lua pattern for the state of a lock with a single holder (a string that starts with `x`). Captures the token,
+ * `keep` (the duration of the lease plus the token retention time), the permits, the limit and the holder's id.
  */
 const holderPattern = "'^x(%d+) (%d+) (%d+) (%d+) (.*)$'"
 

@@ -24,8 +24,9 @@ import { type Reply, Waiter } from '../backlog/pending-reply.ts'
 const lookupsMin = 1_000
 
 /**
- * After a refusal with one of these codes, the owner does not look up whether the command's id was accepted earlier.
- * These refusals are short-lived, and they occur when the owner has no time to spare.
+ * After a refusal with one of these codes, the owner does not look up whether the command's id was accepted earlier,
+ * unless the message is marked as resent (`again`). These refusals are short-lived, and they occur when the owner has
+ * no time to spare.
  */
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-slow'])
 

@@ -33,7 +33,10 @@ export interface BacklogOptions {
   readonly firstPosition: number
   readonly counts: HomeCounts
   readonly blocked: readonly BlockedKey[]
-  /** True if this owner took over from another owner, so callers may have been waiting during the takeover. */
+  /**
+   * True if this owner had a predecessor on its node, or if there are other nodes. In both cases, callers may have been
+   * waiting for this owner to start.
+   */
   readonly tookOver?: boolean
 }
 
@@ -70,8 +73,9 @@ export class Backlog {
   /** The number of commands that are being spilled to home: they are not persisted yet, and are not in the ready queue either. */
   #spilling = 0
   /**
-   * The position of the first suspect that is waiting to be persisted in home. Until then, the suspect's key is not
-   * blocked, and later commands of that key could overtake it. So no command with a higher position may enter a batch.
+   * The position of the first suspect that is waiting to be persisted in home. Until the suspect is persisted, its key
+   * is not blocked, and later commands of that key could overtake it. So no command with a higher position may enter a
+   * batch.
    */
   #firstSuspectPosition = Number.POSITIVE_INFINITY
   /** The commands of the most recent batch, and the commands that were most recently passed to home to be persisted. */
@@ -159,8 +163,8 @@ export class Backlog {
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     if (this.callers.closed !== null) throw this.callers.closed
     const { again, patient, prompt, input } = message
-    // A resent command is never refused, because it may already have been applied. It also skips the queue in which the commands
-    // of bulk requests wait for capacity, because it is older than all of them.
+    // A resent command skips the capacity and blocked-key checks, because it may already have been applied. It also skips the
+    // queue in which the commands of bulk requests wait for capacity, because it is older than all of them.
     const refusal = again ? null : this.#refusal(checked.key, input.length)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? overloadError

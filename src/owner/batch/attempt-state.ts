@@ -155,8 +155,8 @@ export function handleViolation(attempt: AttemptState, command: Command, violati
 }
 
 /**
- * Holds back a command and returns true if an earlier command of its key has failed or was deferred. A command must
- * never overtake an earlier command of its key.
+ * Holds back a command and returns true if an earlier command of its key has failed and blocks the key, or was
+ * deferred. A command must never overtake an earlier command of its key.
  */
 export function deferIfKeyWaits({ waitingKeys, deferred, results }: AttemptState, command: Command): boolean {
   if (waitingKeys.has(command.entry.key)) results.keyBlocked.push(command)

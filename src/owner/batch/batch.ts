@@ -35,9 +35,9 @@ export interface BatchPlan {
   /** The commands to park because their keys are blocked. A command that already has an outcome is not parked. */
   readonly keyBlocked: readonly Command[]
   /**
-   * For each command that failed in an earlier attempt of this batch, whether it is to be retried later. These commands
-   * are not applied again in this batch. An entry is discarded if home already knows the command's id, because the
-   * command may have failed before its id was looked up.
+   * For each command that has already failed, for example in an earlier attempt of this batch, whether it is to be
+   * retried later. These commands are not applied again in this batch. An entry is discarded if home already knows the
+   * command's id, because the command may have failed before its id was looked up.
    */
   readonly failed: readonly RetryDecision[]
   /**

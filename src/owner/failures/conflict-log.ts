@@ -9,7 +9,7 @@ import type { Command } from '../command.ts'
 
 /**
  * The minimum interval between two log lines about conflicts with other transactions, in milliseconds, and the minimum
- * number of conflicts that justifies a line.
+ * number of conflicts that justifies a line. The count restarts whenever that interval passes without a conflict.
  */
 const logEveryMs = 60_000
 const conflictsMin = 5

@@ -154,7 +154,8 @@ export class Outage {
   async #retryOrRefuse(error: HeadraceError, commands: readonly Command[], wait: (ms: number) => Promise<void>): Promise<NextAttempt> {
     const { batchRetriesMax, retryBaseMs, retryMaxMs } = this.#context.limits
     this.#failures += 1
-    // A full disk is not retried, because it will not be freed within the time that a caller waits.
+    // If the disk is full, refuse the commands that are not yet durable without retrying them, because the disk will not be freed
+    // within the time that a caller waits.
     if (error.code !== 'disk-full' && this.#failures <= batchRetriesMax) {
       await wait(backoffMs(this.#failures - 1, retryBaseMs, retryMaxMs))
       return unchanged

@@ -47,8 +47,8 @@ const idleWaitMs = 3_600_000
  */
 const stallMs = 500
 /**
- * In on-demand mode, a message is fetched only when a handler can start. If a handler can start within this many
- * milliseconds of entering that mode, the consumer returns to prefetching.
+ * In on-demand mode, a message is fetched only when a handler can start. If a handler becomes free again within this
+ * many milliseconds after such a fetch, the consumer returns to prefetching.
  */
 const quickHandlerMs = 100
 

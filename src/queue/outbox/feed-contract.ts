@@ -60,8 +60,8 @@ export interface Feed<Item extends FeedItem> {
   /** Deletes items from the feed after their queue has accepted them. */
   remove(items: readonly Item[]): Promise<void>
   /**
-   * Persists the items as dead letters, together with the reasons. The feed never returns these items to the relay
-   * again, even after a restart.
+   * Persists the items as dead letters, together with the reasons. Unless they are redriven, the feed does not return
+   * these items to the relay again, even after a restart.
    */
   moveToDeadLetters(refused: readonly RefusedItem<Item>[]): Promise<void>
   /**

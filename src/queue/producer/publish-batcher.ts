@@ -52,8 +52,9 @@ export class AppendLane {
   }
 
   /**
-   * Messages that are waiting to be published do not time out before this time. With `onFull: 'wait'`, it moves forward
-   * each time the engine stores a message in any of the partitions that this object sends to.
+   * Messages that are waiting to be published do not time out before this time, unless their partition is full. A full
+   * partition has a separate deadline. With `onFull: 'wait'`, this time moves forward whenever the engine stores a
+   * message in any of the partitions that this object sends to.
    */
   get extendedDeadline(): number {
     return this.#extendedDeadline

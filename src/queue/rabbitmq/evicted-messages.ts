@@ -65,8 +65,8 @@ export function evictionsOf({ properties }: Message): Eviction[] {
 
 /**
  * Consumes the queue that holds the messages that RabbitMQ has evicted from another queue, until the channel closes.
- * Rejects each message, which makes the broker route it back to its original queue. Returns a function that reports how
- * many messages have been rejected.
+ * Rejects each message, which makes the broker route it back to its original queue. A message that expired because its
+ * sender had set `expiration` is dropped instead. Returns a function that reports how many messages have been rejected.
  */
 export async function rejectEvicted(channel: Channel, options: ResolvedOptions, queue: string): Promise<() => number> {
   let rejected = 0

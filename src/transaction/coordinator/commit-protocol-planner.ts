@@ -21,7 +21,7 @@ export interface PlanInput {
   readonly branches: readonly PlanBranch[]
   /** The name of the database or external log that stores the decision. Null if nothing can store a decision. */
   readonly home: string | null
-  /** True if home is not one of the transaction's databases. The decision is then stored by a separate commit in home. */
+  /** True if home is a log outside the databases, and the caller stores the decision there with a commit of its own. */
   readonly externalHome: boolean
 }
 

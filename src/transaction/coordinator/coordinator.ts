@@ -206,7 +206,8 @@ class OpenCoordinator implements Coordinator {
       // decision.
       const hadWrongHome =
         HeadraceError.is(result.error) && result.error.code === 'protocol-unavailable' && this.#homeFor(databases, rest.home) !== tx.home
-      // An error from the caller's own code does not indicate a database problem, so it is neither retried nor counted in the statistics.
+      // An error from the caller's own code does not indicate a database problem, so it is neither retried nor counted in the
+      // success rates.
       if (!result.transient && !hadWrongHome) throw result.error
       const pauseMs = backoffMs(attempt, this.#limits.retryBaseMs, this.#limits.retryMaxMs, this.#random)
       const shouldRetry = attempt < retriesMax && clock.now() + pauseMs + 1 < deadline

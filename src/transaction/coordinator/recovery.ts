@@ -58,8 +58,9 @@ export interface RecoveryReport {
    */
   readonly waiting: readonly string[]
   /**
-   * The gids whose decision is unknown, because this process is not connected to their home and their other branches
-   * have no commit marker. Connect that home, or resolve these transactions manually.
+   * The gids whose decision is unknown, because this process is not connected to their home and has read no commit
+   * marker that proves the decision. Such a marker may still exist. Connect that home, or resolve these transactions
+   * manually.
    */
   readonly homeless: readonly string[]
   /** The errors of the databases that did not respond, by database name. */
@@ -257,8 +258,9 @@ export class Recovery {
   }
 
   /**
-   * Returns the decision for the gid, and decides 'abort' if there is none. Returns null if the branches have ended in
-   * the meantime, and undefined if a database does not respond.
+   * Returns the decision for the gid. If home has none, decides 'abort', unless a commit marker proves that the
+   * transaction committed. Returns null if the branches have ended in the meantime, and undefined if a database does
+   * not respond.
    */
   async #findOrDecide(gid: string, log: DecisionLog, names: readonly string[], pass: PassState): Promise<Decision | null | undefined> {
     const { deployment } = this.#dependencies

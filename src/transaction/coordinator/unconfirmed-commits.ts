@@ -26,8 +26,8 @@ export async function abortUnlessDecided(log: DecisionLog, gid: string, particip
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
   const decision = await log.decideAbort(gid, participants)
   if (decision.verdict === 'commit') return 'commit'
-  // Read the decision first, and only then check whether the transaction's coordinator is marked as retired (unable to ever
-  // commit again). Recovery marks a coordinator as retired before it deletes any of that coordinator's decisions.
+  // Read the decision first, and only then check whether the coordinator's incarnation (instance) is marked as retired. Recovery
+  // marks another incarnation as retired before it deletes any of that incarnation's decisions.
   return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
 }
 

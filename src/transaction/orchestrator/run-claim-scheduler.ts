@@ -117,8 +117,8 @@ export class RunClaims {
 
   /**
    * Returns how many more runs this process can accept. The capacity is the limit for runs that this process starts
-   * itself, plus `claimBatchMax`. The extra capacity ensures that there is always room for runs that are taken over
-   * from the saga log.
+   * itself, plus `claimBatchMax`. The runs that this process starts therefore cannot use up all the room for runs that
+   * are taken over from the saga log.
    */
   #queueCapacity(): number {
     const { limits, localRuns } = this.#dependencies

@@ -32,8 +32,8 @@ export interface ReturningContext {
 }
 
 /**
- * Inserts the rows and returns the requested columns. `positions` contains each row's index in the list of rows that
- * the caller passed to the database method.
+ * Inserts the rows and returns the requested columns. `positions` contains each row's position, starting at 1, in the
+ * list of rows that the caller passed to the database method.
  */
 export async function insertReturning(
   context: ReturningContext,

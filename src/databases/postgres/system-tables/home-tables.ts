@@ -16,8 +16,8 @@
 /** The names of the tables that store outcomes. Expired outcomes are removed by emptying a whole table. */
 export const outcomeTables = Array.from({ length: 8 }, (_, table) => `headrace_outcome_${table}`)
 /**
- * The number of the first outcome table whose primary key is a *locator*, a number that contains a hash of the command
- * id. The tables with lower numbers belong to version 1, and are indexed by command id.
+ * The number of the first outcome table whose primary key starts with a *locator*, a number that contains a hash of the
+ * command id. The tables with lower numbers belong to version 1, and are indexed by command id.
  */
 export const firstLocatedTable = 3
 export const idPageTable = 'headrace_id_page'

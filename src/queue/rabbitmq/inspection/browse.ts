@@ -4,8 +4,8 @@
  * messages reach handlers as copies, so that the extra delivery does not count as an attempt (see `peek.ts`).
  *
  * A quorum queue keeps returned messages in a separate list, ahead of all other messages. A message that is returned
- * again goes to the end of that list. Holding and returning only a part of the list therefore changes the order. For
- * this reason, an inspection always uses the same prefetch as the queue's consumers, even if it needs only a few
+ * again goes to the end of that list. Holding and returning only a part of the list therefore changes the order. To
+ * keep the order, an inspection must use the same prefetch as the queue's consumers, even if it needs only a few
  * messages. With a smaller prefetch, the inspection would hold a part of the list. With a larger prefetch, the next
  * consumer would.
  *

@@ -147,7 +147,8 @@ export class SharedLease extends RabbitLease {
 
   /**
    * Republishes the unfinished messages as new copies before the lease is released. If the broker redelivered them
-   * instead, they would count as interrupted by a consumer's crash.
+   * instead, they would count as interrupted by a consumer's crash. Messages that already count as interrupted are not
+   * copied, and the broker redelivers them.
    */
   protected async finish(): Promise<void> {
     if ((await withTimeout(this.#stopConsuming(), finishMsMax)) === timedOut) return
