@@ -1,5 +1,4 @@
 /** The HTTP server of `headrace start`. It runs in the main process or, if the node has several edges, in each edge process. */
-import { oldFastPathVariable } from '../../deprecated/cli/flags.ts'
 import type { FastifyBaseLogger } from 'fastify'
 import { adminRoutes } from '../../edge/routes/admin.ts'
 import type { ServedApp } from '../../edge/contract.ts'
@@ -31,7 +30,8 @@ export function serveEdge(served: ServedApp, flags: ServerFlags, logger: Fastify
     ...operationsOptions,
     logger,
   }
-  const noFastPath = process.env['HEADRACE_NO_FAST_PATH'] || process.env[oldFastPathVariable]
+  // HEADRACE_NO_SHORT_WAY is the deprecated name of this variable.
+  const noFastPath = process.env['HEADRACE_NO_FAST_PATH'] || process.env['HEADRACE_NO_SHORT_WAY']
   const useFastPath = flags.fastPath !== false && /^(?:0|false|no|off|)$/i.test(noFastPath?.trim() ?? '')
   return useFastPath ? serveWithFastPath(served, options) : serve(served, options)
 }

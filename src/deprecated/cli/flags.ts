@@ -7,9 +7,6 @@ import { oldEdgeOptions } from '../edge/options.ts'
 
 const old = { ...oldLimits, ...oldEdgeOptions }
 
-/** The deprecated name of the environment variable HEADRACE_NO_FAST_PATH. */
-export const oldFastPathVariable = 'HEADRACE_NO_SHORT_WAY'
-
 export function addOldFlags(command: Command, parse: (text: string) => number): void {
   for (const name of Object.keys(old)) command.addOption(new Option(`${flagName(name)} <n>`).argParser(parse).hideHelp())
   command.addOption(new Option('--no-short-way').implies({ fastPath: false }).hideHelp())
