@@ -7,11 +7,13 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 /** How long a test waits for an expected event, in milliseconds. This limit only ends a failing test. */
 export const waitMs = 60_000
 
+/** Polls `condition` until it is true. After `waitMs`, fails with a message that includes `what`. */
 export async function until(what: string, condition: () => boolean | Promise<boolean>): Promise<void> {
   for (const deadline = performance.now() + waitMs; !(await condition()); await pause(10))
     assert.ok(performance.now() < deadline, `not within ${waitMs} ms: ${what}`)
 }
 
+/** Returns the code of the `HeadraceError` that a promise rejects with, a description of any other error, or 'nothing' on success. */
 export async function codeOf(running: Promise<unknown>): Promise<string> {
   try {
     await running
