@@ -6,12 +6,13 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
-import { type AddressInfo, connect, createServer } from 'node:net'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
+import { freePort } from '../src/dev-servers/test-support/servers.ts'
 import { checkoutOf } from '../test/compatibility/releases.ts'
 import { bench, comparison, type ContenderFactory } from './harness.ts'
 
@@ -25,14 +26,6 @@ function readmeApp(): string {
   const code = /^\/\/ app\.ts\n.*?(?=^```)/ms.exec(readFileSync(join(release(), 'README.md'), 'utf8'))?.[0]
   if (code === undefined) throw new Error('The README has no block app.ts.')
   return code
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, host)
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  await once(server.close(), 'close')
-  return port
 }
 
 /** Retries a command until the node commits it. The port is closed at first, and then the node responds with 503. */

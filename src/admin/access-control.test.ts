@@ -8,6 +8,7 @@ import { fastify as createFastify } from 'fastify'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../test/support/apps.ts'
 import { captureWarnings } from '../../test/support/warnings.ts'
+import { freePort } from '../std/net/free-port.ts'
 import { fetchAdmin } from './fetch-admin.ts'
 import { type GuardOptions, guardAdminRoutes } from './access-control.ts'
 import { writeAdminKey } from './admin-key.ts'
@@ -77,7 +78,7 @@ describe('without a token', () => {
   })
 
   it('writes a new key to a private file at each start, and deletes the file when the server closes', async () => {
-    const first = await startGuardedServer()
+    const first = await startGuardedServer({}, { port: await freePort() })
     const before = first.bearer()
     expect([statSync(folder).mode & 0o777, statSync(first.file).mode & 0o777]).toEqual([0o700, 0o600])
     await first.server.close()

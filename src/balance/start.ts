@@ -8,11 +8,10 @@
  * If no node responds, or if the balancer refuses an update, the balancer keeps its current nodes. The next poll
  * retries the update.
  */
-import { once } from 'node:events'
-import { type AddressInfo, createServer } from 'node:net'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { formatAddress } from '../std/net/address.ts'
+import { freePort } from '../std/net/free-port.ts'
 import type { Algorithm, Balancer, Endpoint, BalancerSettings, Target } from './contract.ts'
 import { type ListedNode, type Listing, NodeDiscovery } from './node-discovery.ts'
 
@@ -211,13 +210,4 @@ function targetsOf(nodes: readonly ListedNode[], weights: BalanceOptions['weight
     })
   }
   return [...targets.values()]
-}
-
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  await once(server, 'close')
-  return port
 }

@@ -16,6 +16,7 @@ import { afterTest } from '../../test/support/apps.ts'
 import { refusingAddress } from '../../test/support/refusing-address.ts'
 import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { deferred } from '../std/async/deferred.ts'
+import { freePort } from '../std/net/free-port.ts'
 import { sendCommand, sendQuery } from './send-and-wait.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
 import { RetryLoop } from './retry-loop.ts'
@@ -116,12 +117,11 @@ describe('a command is resent with the same id', () => {
   })
 
   test('when an unavailable server has restarted', async () => {
-    const closed = createServer()
-    const url = await listen(closed)
-    await new Promise((resolve) => closed.close(resolve))
+    const port = await freePort()
+    const url = `http://127.0.0.1:${port}`
     const calls = Promise.all(Array.from({ length: 50 }, () => send(url)))
     await expect(fetch(url)).rejects.toThrow()
-    await serve(committed, Number(new URL(url).port))
+    await serve(committed, port)
     expect((await calls).every(({ status }) => status === 'committed')).toBe(true)
   })
 })

@@ -7,9 +7,10 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { unsupportedNodeReason } from '../connections/kafka/client.ts'
+import { freePort } from '../std/net/free-port.ts'
 import { programPath } from './binaries.ts'
 import { classPath, javaMissing, quickStartJvmArgs } from './maven.ts'
-import { freePort, type Server, startServer } from './server-process.ts'
+import { type Server, startServer } from './server-process.ts'
 
 /**
  * The Maven artifacts of the Kafka broker. Do not upgrade to 4.3 or 4.4: in those versions, a broker restart may leave

@@ -9,9 +9,10 @@ import { once } from 'node:events'
 import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
+import { freePort } from '../std/net/free-port.ts'
 import { programPath } from './binaries.ts'
 import { cancelKillAtExit, killAtExit } from './reaper.ts'
-import { freePort, type Server, type ServerSpec, startServer } from './server-process.ts'
+import { type Server, type ServerSpec, startServer } from './server-process.ts'
 
 export interface RabbitmqServerOptions {
   /** Settings to write to rabbitmq.conf, such as `{ max_message_size: 1_048_576 }`. */

@@ -12,9 +12,9 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { freePort } from '../std/net/free-port.ts'
 import { cancelKillAtExit, removeAtExit, killAtExit } from './reaper.ts'
 
 const startTimeoutMs = 30_000
@@ -84,7 +84,7 @@ export async function startServer(spec: ServerSpec): Promise<Server> {
       return server
     } catch (error) {
       await server.stop()
-      // Another process may have taken the free port before the server could listen on it. In that case, retry with a new port.
+      // Other programs do not know that the port is reserved. If one of them has taken it, retry with a new port.
       const isPortInUse = /address already in use|bind on unix|could not bind/i.test(server.log())
       if (!isPortInUse || attempt >= startAttemptsMax) throw error
     }
@@ -222,17 +222,6 @@ class ServerProcess implements Server {
     await this.#spec.prepare?.(directory, this.#osUser)
     return directory
   }
-}
-
-/** Returns a port of 127.0.0.1 that is currently free. */
-export async function freePort(): Promise<number> {
-  const server = createServer()
-  server.listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  await once(server, 'close')
-  return port
 }
 
 function lookupOsUser(user: string | undefined): OsUser {

@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { freePort } from '../../src/std/net/free-port.ts'
 import { afterTest } from '../support/apps.ts'
 
 export type State = 'ready' | 'draining' | 'gone'
@@ -57,9 +57,10 @@ export class FakeCluster {
         response.end(JSON.stringify(node.address))
       }
     })
-    server.listen(0, '127.0.0.1')
-    await once(server, 'listening')
-    const address = `127.0.0.1:${(server.address() as AddressInfo).port}`
+    // The port is reserved, so that no other test's server responds in place of a node that has stopped.
+    const port = await freePort()
+    await once(server.listen(port, '127.0.0.1'), 'listening')
+    const address = `127.0.0.1:${port}`
     const node: FakeNode = {
       address,
       url: `http://${address}`,

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
+import { freePort } from '../../src/std/net/free-port.ts'
 
 export const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
 export const flashSale = fileURLToPath(new URL('../../examples/flash-sale/app.ts', import.meta.url))
@@ -117,7 +118,10 @@ export interface Node extends CliProcess {
   stop(signal?: NodeJS.Signals): Promise<CliResult>
 }
 
-/** Starts a node on a free port, and waits until the node accepts commands. */
+/**
+ * Starts a node, and waits until the node accepts commands. The port stays reserved after the node has stopped, so it
+ * refuses connections until the test starts another node on it.
+ */
 export async function startNode(
   app: string,
   dataDir: string,
@@ -125,7 +129,8 @@ export async function startNode(
   options: RunOptions = {},
   ipc = false,
 ): Promise<Node> {
-  const running = spawnHeadrace(['start', app, '--port', '0', '--data', dataDir, '--json', '--log-level', 'warn', ...more], options, ipc)
+  const port = String(await freePort())
+  const running = spawnHeadrace(['start', app, '--port', port, '--data', dataDir, '--json', '--log-level', 'warn', ...more], options, ipc)
   const ready = JSON.parse(await running.line(/^\{"event":"ready"/)) as { url: string }
   return {
     ...running,

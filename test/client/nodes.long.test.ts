@@ -10,8 +10,8 @@ import { afterTest } from '../support/apps.ts'
 test('no call fails while a node is killed, and the client uses the node again after its restart', async () => {
   const folder = temporaryFolder()
   afterTest(() => folder.drop())
-  const start = async (name: string, port = '0') => {
-    const node = await startNode(app, join(folder.path, name), ['--port', port])
+  const start = async (name: string, ...flags: string[]) => {
+    const node = await startNode(app, join(folder.path, name), flags)
     afterTest(() => node.stop('SIGKILL'))
     return node
   }
@@ -41,7 +41,7 @@ test('no call fails while a node is killed, and the client uses the node again a
   await untilContacted(first.url)
   await first.stop('SIGKILL')
   await untilContacted(second.url)
-  const again = await start('a', new URL(first.url).port)
+  const again = await start('a', '--port', new URL(first.url).port)
   expect(again.url).toBe(first.url)
   const before = number
   await untilContacted(again.url)

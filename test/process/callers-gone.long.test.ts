@@ -4,7 +4,6 @@
  */
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
-import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { post, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { gaugeOf } from '../http/bulk-client.ts'
 import { postHead, type RawClient, rawClient } from '../http/raw.ts'
@@ -15,7 +14,7 @@ const app = fileURLToPath(new URL('blocked.mjs', import.meta.url))
 test('bulk requests, single requests and event streams stop counting as in flight when their client or edge is gone', async () => {
   const folder = temporaryFolder()
   onTestFinished(() => folder.drop())
-  const node = await startNode(app, folder.path, ['--port', String(await freePort()), '--edges', '2', '--wait-ms-default', '60000'])
+  const node = await startNode(app, folder.path, ['--edges', '2', '--wait-ms-default', '60000'])
   onTestFinished(async () => void (await node.stop()))
   expect((await post(node.url, 'put', 'first', { blocks: true })).status).toBe(500)
   expect((await post(node.url, 'put', 'watched', {}, { prefer: 'respond-async' })).status).toBe(202)

@@ -17,7 +17,7 @@ const alone = { connection: 'close' }
 
 describe('--edges 2', () => {
   test('serves one app on one port from two processes, and survives the death of either process', async () => {
-    const node = await startNode(app, `${folder.path}/edges`, ['--edges', '2'])
+    const node = await startNode(app, `${folder.path}/edges`, ['--edges', '2', '--port', '0'])
     const pid = node.child.pid as number
     const edges = partsOf(pid, 'edge')
     expect(edges).toHaveLength(2)

@@ -13,6 +13,7 @@ import { createTransport, type Transport } from '../load/transport.ts'
 import { readSale, type SaleState } from './read-sale-state.ts'
 import { roundRobin, type Kill, NodeKiller } from './node-killer.ts'
 import { isOnePostgres, setUpDatabases, type DatabaseSetup, startsServers } from './database-setup.ts'
+import { freePort } from '../../std/net/free-port.ts'
 import type { NodeProcess } from './node-process.ts'
 import { checkOutcomes, resolvePending } from './outcome-check.ts'
 import { setUpQueue, startsQueueServer } from './queue-setup.ts'
@@ -104,6 +105,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
   const crash = new AbortController()
   const signal = AbortSignal.any([options.signal, crash.signal])
   validateOptions(options)
+  const ports = await Promise.all(Array.from({ length: options.nodes }, () => freePort()))
   const queue = await setUpQueue(options.queue, options.dataDir)
   const databases = await setUpDatabases(options.databases, options.app, options.dataDir).catch(async (error: unknown) => {
     await queue.close()
@@ -111,7 +113,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
   })
   const environment = { ...databases.environment, ...(queue.url === null ? {} : { HEADRACE_QUEUE: queue.url }) }
   const { app, dataDir } = options
-  const nodes = new SaleNodes(options.nodes, { app, dataDir, environment, onCrash: (error) => crash.abort(error) })
+  const nodes = new SaleNodes(ports, { app, dataDir, environment, onCrash: (error) => crash.abort(error) })
   let transport: Transport | null = null
   let balancer: SaleBalancer | null = null
   try {

@@ -18,6 +18,7 @@ const logLinesMax = 20
 export interface NodeOptions {
   /** The name that distinguishes this node from the other nodes that share its home database. */
   readonly name: string
+  readonly port: number
   readonly app: string
   readonly dataDir: string
   /** Additional arguments for `headrace start`. */
@@ -48,7 +49,7 @@ export class NodeProcess {
     return this.#url !== '' && !this.#isStopping
   }
 
-  /** The node's URL, such as http://127.0.0.1:40123. It stays the same across restarts. */
+  /** The node's URL, such as http://127.0.0.1:20123. It stays the same across restarts. */
   get url(): string {
     return this.#url
   }
@@ -60,11 +61,10 @@ export class NodeProcess {
   /** Starts the node. Resolves when the node accepts commands, with the startup time in milliseconds. */
   async start(): Promise<number> {
     const startedAt = performance.now()
-    const port = this.#url === '' ? '0' : new URL(this.#url).port
-    const { name, app, dataDir, extraArgs = [], environment = {} } = this.#options
+    const { name, port, app, dataDir, extraArgs = [], environment = {} } = this.#options
     const child = spawn(
       process.execPath,
-      [mainFile, 'start', app, '--port', port, '--data', dataDir, '--json', '--log-level', 'warn', ...extraArgs],
+      [mainFile, 'start', app, '--port', String(port), '--data', dataDir, '--json', '--log-level', 'warn', ...extraArgs],
       { stdio: ['ignore', 'pipe', 'pipe', 'ipc'], env: { ...process.env, ...environment, HEADRACE_NODE_NAME: name } },
     )
     this.#child = child

@@ -20,8 +20,8 @@ export class SaleNodes implements Killable {
   #kills = 0
   #killed: NodeProcess | null = null
 
-  constructor(count: number, options: Omit<NodeOptions, 'name'>) {
-    this.all = Array.from({ length: count }, (_, index) => new NodeProcess({ ...options, name: `node-${index + 1}` }))
+  constructor(ports: readonly number[], options: Omit<NodeOptions, 'name' | 'port'>) {
+    this.all = ports.map((port, index) => new NodeProcess({ ...options, port, name: `node-${index + 1}` }))
   }
 
   get urls(): readonly string[] {

@@ -28,7 +28,5 @@ export {
   /** @deprecated */ type RedisServerOptions,
   /** @deprecated */ startRedis,
 } from '../../dev-servers/redis.ts'
-export {
-  /** @deprecated */ freePort,
-  /** @deprecated */ type Server,
-} from '../../dev-servers/server-process.ts'
+export type { /** @deprecated */ Server } from '../../dev-servers/server-process.ts'
+export { /** @deprecated */ freePort } from '../../std/net/free-port.ts'

@@ -4,8 +4,9 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { freePort } from '../../std/net/free-port.ts'
 import { programPath } from '../binaries.ts'
-import { freePort, type Server, startServer } from '../server-process.ts'
+import { type Server, startServer } from '../server-process.ts'
 
 export interface EtcdServerOptions {
   /** If true, the client port uses TLS. Pass the certificates in `args`. */

@@ -6,14 +6,14 @@
  * requires a secret, which is generated for each name server.
  */
 import { randomBytes } from 'node:crypto'
-import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { connect, createServer } from 'node:net'
+import { connect } from 'node:net'
 import { join } from 'node:path'
 import { pause } from '../../std/async/backoff.ts'
+import { freePort, reservePort } from '../../std/net/free-port.ts'
 import { programPath } from '../binaries.ts'
 import { classPath, javaMissing, quickStartJvmArgs } from '../maven.ts'
-import { freePort, type Server, startServer } from '../server-process.ts'
+import { type Server, startServer } from '../server-process.ts'
 
 export const rocketmqArtifacts: readonly string[] = [
   'org.apache.rocketmq:rocketmq-proxy:5.5.1',
@@ -199,17 +199,9 @@ function proxySettings(port: number, remotingPort: number, tls: RocketmqServerOp
 }
 
 /** Returns a free port for a broker. A broker also listens on its port minus 2, so that port must be free too. */
-async function freeBrokerPort(attemptsLeft = 20): Promise<number> {
+async function freeBrokerPort(): Promise<number> {
   const port = await freePort()
-  const probe = createServer().listen({ port: port - 2, host: '127.0.0.1' })
-  try {
-    await once(probe, 'listening')
-  } catch (error) {
-    if (attemptsLeft === 0) throw error
-    return freeBrokerPort(attemptsLeft - 1)
-  }
-  await once(probe.close(), 'close')
-  return port
+  return (await reservePort(port - 2)) ? port : freeBrokerPort()
 }
 
 /**

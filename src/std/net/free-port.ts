@@ -1,0 +1,61 @@
+/**
+ * Chooses a port for a server that will listen later, or that must get the same port again after a restart.
+ *
+ * Listening on port 0 and closing again is not enough. That yields an ephemeral port, which the operating system may
+ * give to any other server or outgoing connection in the meantime. So the port is taken from below the ephemeral range,
+ * and is reserved by binding a UDP socket to the same number. The socket does not hinder a TCP server, but it stops
+ * every other caller on the machine from choosing that port. The reservation ends when this process exits.
+ */
+import { randomInt } from 'node:crypto'
+import { createSocket, type Socket } from 'node:dgram'
+import { type EventEmitter, once } from 'node:events'
+import { createServer } from 'node:net'
+
+const host = '127.0.0.1'
+/** By default, ephemeral ports begin at 32768 on Linux and at 49152 elsewhere. Kubernetes uses the ports from 30000. */
+const portRange = { from: 20_000, below: 30_000 }
+const attemptsMax = 100
+/** Each reservation keeps a file descriptor open, so a process keeps only this many of its newest reservations. */
+const reservationsMax = 500
+
+const reservations: Socket[] = []
+
+/** Returns a TCP port of 127.0.0.1 on which nothing listens, and which other calls, also in other processes, do not return. */
+export async function freePort(): Promise<number> {
+  for (let attempt = 0; attempt < attemptsMax; attempt++) {
+    const port = randomInt(portRange.from, portRange.below)
+    if (await reservePort(port)) return port
+  }
+  throw new Error(`Found no free port of ${host} from ${portRange.from} to ${portRange.below - 1}.`)
+}
+
+/** Reserves the given port of 127.0.0.1. Returns false if it is already reserved or in use. */
+export async function reservePort(port: number): Promise<boolean> {
+  const reservation = createSocket('udp4').unref()
+  let isReserved = false
+  try {
+    // Without `exclusive`, the workers of a Node.js cluster would share one socket, and could all reserve the same port.
+    if (!(await isBound(reservation.bind({ address: host, port, exclusive: true })))) return false
+    // Probe only after reserving. Otherwise the probe could occupy a port just when the server that it is reserved for starts.
+    const probe = createServer((socket) => socket.destroy())
+    if (!(await isBound(probe.listen({ host, port, exclusive: true })))) return false
+    await once(probe.close(), 'close')
+    isReserved = true
+  } finally {
+    if (!isReserved) reservation.close()
+  }
+  if (reservations.push(reservation) > reservationsMax) reservations.shift()?.close()
+  return true
+}
+
+async function isBound(socket: EventEmitter): Promise<boolean> {
+  try {
+    await once(socket, 'listening')
+    return true
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
+    // Windows reports EACCES for the ports that it keeps for itself.
+    if (code === 'EADDRINUSE' || code === 'EACCES') return false
+    throw error
+  }
+}
