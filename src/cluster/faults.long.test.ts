@@ -543,7 +543,7 @@ describe.skipIf(missing !== null)(`a node in a cluster${skipSuffix(missing)}`, {
       const far = connect(port, '127.0.0.1')
       near.pipe(far).pipe(near)
       for (const socket of [near, far]) socket.on('error', () => {})
-    }).listen(0, '127.0.0.1')
+    }).listen(await freePort(), '127.0.0.1')
     await once(gate, 'listening')
     proxiedUrl.port = String((gate.address() as AddressInfo).port)
     const { app, add } = await startApp(countingApp(proxiedUrl.href, { nodeName: 'b', databaseWaitMs: 600_000 }))

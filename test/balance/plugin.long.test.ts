@@ -43,7 +43,7 @@ async function inside(
   const port = await freePort()
   await server.register(headrace, { app, prefix, operations: { port } })
   server.get('/', async () => JSON.stringify(url))
-  const url: string = await server.listen('path' in listen ? listen : { ...listen, port: 0 })
+  const url: string = await server.listen('path' in listen ? listen : { ...listen, port: await freePort() })
   return { url, operations: `http://127.0.0.1:${port}`, close: () => server.close() }
 }
 

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { describe, expect, test, vi } from 'vitest'
 import { closeOnSignals, createServer } from '../../src/edge/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
+import { freePort } from '../../src/std/net/free-port.ts'
 import { bulk, countingShop } from './bulk-client.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -108,9 +109,9 @@ describe('closing', () => {
     const broken = new Error('the pool was closed before')
     const app = shop({ dataDir: temporaryFolder() })
     const { url, operationsUrl, close } = await serve(app, {
-      port: 0,
+      port: await freePort(),
       logLevel: 'silent',
-      operations: { port: 0 },
+      operations: { port: await freePort() },
       register: (fastify) => fastify.addHook('onClose', () => Promise.reject(broken)),
     })
     await expect(close()).rejects.toBe(broken)
@@ -201,7 +202,7 @@ describe('starting', () => {
     const first = await startShop({ app: { dataDir } })
     const second = shop({ dataDir })
     const { log, lines } = memoryLog()
-    await expect(serve(second, { port: 0, logger: log })).rejects.toMatchObject({ code: 'data-in-use' })
+    await expect(serve(second, { port: await freePort(), logger: log })).rejects.toMatchObject({ code: 'data-in-use' })
     const url = listeningUrl(lines)
     expect(url).not.toBe(first.url)
     await expect(fetch(`${url}/livez`)).rejects.toThrow()

@@ -6,6 +6,7 @@ import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { type App, type AppOptions, accept, command, defineApp, type IdentifyOptions, query, type Rates, reject } from '../../src/index.ts'
 import type { CreateServerOptions, RunningServer } from '../../src/edge/index.ts'
+import { freePort } from '../../src/std/net/free-port.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { serve } from './path-selection.ts'
 
@@ -118,7 +119,7 @@ export async function startShop({
 } = {}): Promise<Shop> {
   const gates = new Gates()
   const app = shop({ dataDir: temporaryFolder(), gates, ...appOptions })
-  const server = await serve(app, { port: 0, logLevel: 'silent', statusTimeoutMs: 30_000, ...serverOptions })
+  const server = await serve(app, { port: await freePort(), logLevel: 'silent', statusTimeoutMs: 30_000, ...serverOptions })
   afterTest(() => server.close())
   return { app, server, url: server.url, gates }
 }

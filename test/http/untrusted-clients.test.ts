@@ -224,7 +224,7 @@ describe('the operator port', () => {
 
   test('reports stopping until the node has shut down', async () => {
     useSteppedClock()
-    const server = await served({ operations: { port: 0, exclusive: true }, drainDelayMs: 60_000 })
+    const server = await served({ operations: { port: await freePort(), exclusive: true }, drainDelayMs: 60_000 })
     const closed = server.close()
     expect((await call(`${server.operationsUrl}/readyz`)).json['code']).toBe('stopping')
     freezeFor(60_000)

@@ -3,8 +3,8 @@
  *
  * Listening on port 0 and closing again is not enough. That yields an ephemeral port, which the operating system may
  * give to any other server or outgoing connection in the meantime. So the port is taken from below the ephemeral range,
- * and is reserved by binding a UDP socket to the same number. The socket does not hinder a TCP server, but it stops
- * every other caller on the machine from choosing that port. The reservation ends when this process exits.
+ * and is reserved against all other callers on the machine. The reservation is a UDP socket on a second port that is
+ * derived from the first. Only one process can bind that socket, and the system releases it when the process exits.
  */
 import { randomInt } from 'node:crypto'
 import { createSocket, type Socket } from 'node:dgram'
@@ -16,11 +16,17 @@ const host = '127.0.0.1'
 const portRange = { from: 20_000, below: 30_000 }
 const attemptsMax = 100
 /** Each reservation keeps a file descriptor open, so a process keeps only this many of its newest reservations. */
-const reservationsMax = 500
+const reservationsMax = 200
 
 const reservations: Socket[] = []
 
-/** Returns a TCP port of 127.0.0.1 on which nothing listens, and which other calls, also in other processes, do not return. */
+/** Returns the UDP port that stands for `port`. It is an ephemeral port, so that no service with a fixed port is blocked. */
+const reservationPortOf = (port: number): number => (port + 32_768) % 65_536
+
+/**
+ * Returns a TCP port of 127.0.0.1 on which nothing listens. No other call, in any process, returns the same port until
+ * this process has exited or has reserved 200 more ports.
+ */
 export async function freePort(): Promise<number> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
     const port = randomInt(portRange.from, portRange.below)
@@ -35,7 +41,7 @@ export async function reservePort(port: number): Promise<boolean> {
   let isReserved = false
   try {
     // Without `exclusive`, the workers of a Node.js cluster would share one socket, and could all reserve the same port.
-    if (!(await isBound(reservation.bind({ address: host, port, exclusive: true })))) return false
+    if (!(await isBound(reservation.bind({ address: host, port: reservationPortOf(port), exclusive: true })))) return false
     // Probe only after reserving. Otherwise the probe could occupy a port just when the server that it is reserved for starts.
     const probe = createServer((socket) => socket.destroy())
     if (!(await isBound(probe.listen({ host, port, exclusive: true })))) return false
