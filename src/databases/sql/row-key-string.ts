@@ -4,6 +4,7 @@
  */
 import { isDate } from '../../std/date.ts'
 import type { SqlValue } from '../contract.ts'
+import { instantText } from './precise-dates.ts'
 
 /**
  * Returns the same string for two keys exactly when their values have the same types and contents. Numbers and bigints
@@ -19,6 +20,6 @@ function valueText(value: SqlValue | undefined): string {
   // a `Buffer` as UTF-8.
   if (typeof value === 'number') return `number:${Number.isInteger(value) && !Number.isSafeInteger(value) ? BigInt(value) : value}`
   if (typeof value === 'bigint') return `number:${value}`
-  if (isDate(value)) return `moment:${value.getTime()}`
+  if (isDate(value)) return `moment:${instantText(value)}`
   return value instanceof Uint8Array ? `bytes:${value.join()}` : `${typeof value}:${String(value)}`
 }

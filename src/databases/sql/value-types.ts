@@ -5,6 +5,7 @@
 import { isDate } from '../../std/date.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
 import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
+import { instantText, microsecondsOf } from './precise-dates.ts'
 
 export const opaque: ValueType = { store: () => unknown, fold: () => null }
 
@@ -88,10 +89,10 @@ const timestampMsMax = Date.UTC(2038, 0, 1)
 /** Creates the type of a timestamp column with `places` digits of fractional seconds. */
 export function timestamp(places: number, msMax = timestampMsMax): ValueType {
   const stepMs = 10 ** Math.max(0, 3 - places)
-  const { store } = passThroughType(
-    (value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && value.getTime() % stepMs === 0,
-  )
-  return { store, fold: (stored) => String((stored as Date).getTime()), losesPrecision: places > 3 }
+  const stepMicroseconds = 10 ** (6 - places)
+  const fits = (date: Date): boolean => date.getTime() % stepMs === 0 && microsecondsOf(date) % stepMicroseconds === 0
+  const { store } = passThroughType((value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && fits(value))
+  return { store, fold: (stored) => instantText(stored as Date), losesPrecision: places > 3 }
 }
 
 export const uuid: ValueType = {

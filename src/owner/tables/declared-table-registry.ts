@@ -4,6 +4,7 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
+import { preciseIsoText } from '../../databases/sql/precise-dates.ts'
 import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { isDate } from '../../std/date.ts'
@@ -191,7 +192,7 @@ export function idOf({ schema }: BoundTable, columns: readonly string[], row: Pr
  * never equals a row id from `idOf`, which compares values as the database does.
  */
 export function spellingOf(columns: readonly string[], row: Row): string {
-  const parts = columns.map((name) => [name, typeof row[name], isDate(row[name]) ? row[name].toISOString() : String(row[name])])
+  const parts = columns.map((name) => [name, typeof row[name], isDate(row[name]) ? preciseIsoText(row[name]) : String(row[name])])
   return `${'\0'.repeat(columns.length)}${JSON.stringify(parts)}`
 }
 

@@ -9,6 +9,7 @@
  */
 import type { Submitted } from '../../app/command.ts'
 import type { Row } from '../../databases/contract.ts'
+import { copyDate } from '../../databases/sql/precise-dates.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { Command } from '../command.ts'
@@ -216,7 +217,7 @@ export class SpeculativeRun extends TableAccess {
     for (const name in copy) {
       const value = copy[name]
       if (value === unknown) Object.defineProperty(copy, name, { enumerable: true, get: () => this.#onUnknownColumnRead(table, name) })
-      else if (typeof value === 'object' && value !== null) copy[name] = isDate(value) ? new Date(value) : value.slice()
+      else if (typeof value === 'object' && value !== null) copy[name] = isDate(value) ? copyDate(value) : value.slice()
     }
     return Object.freeze(copy)
   }

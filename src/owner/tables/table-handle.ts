@@ -3,6 +3,7 @@
  * call to a `TableAccess`.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
+import { copyDate } from '../../databases/sql/precise-dates.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -91,7 +92,7 @@ export class ReadHandle<T> {
     const type = typeof value
     if (type === 'string' || type === 'boolean' || type === 'bigint' || value === null) return value as SqlValue
     if (type === 'number' && !Number.isNaN(value)) return value as number
-    if (isDate(value) && !Number.isNaN(value.getTime())) return new Date(value)
+    if (isDate(value) && !Number.isNaN(value.getTime())) return copyDate(value)
     if (value instanceof Uint8Array) return new Uint8Array(value)
     throw this.misuse(call, `got ${invalidValue(value)} for '${name}'. ${remedyFor(value)}`)
   }

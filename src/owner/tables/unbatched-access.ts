@@ -4,6 +4,8 @@
  */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
+import { microsecondsOf } from '../../databases/sql/precise-dates.ts'
+import { isDate } from '../../std/date.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Binding, BoundTable, PredictedRow } from './declared-table-registry.ts'
@@ -22,12 +24,15 @@ export function select({ database, schema, isWritable }: ReadTable, wheres: read
 
 /** Sorts the result of `find`. The order depends neither on a collation nor on whether the rows came from memory. */
 export function sortByKey<R extends PredictedRow>(rows: R[], key: readonly string[]): R[] {
-  const comparable = (value: unknown): string => (value instanceof Uint8Array ? Buffer.from(value).toString('hex') : (value as string))
+  const comparable = (value: unknown): string | Date =>
+    value instanceof Uint8Array ? Buffer.from(value).toString('hex') : (value as string | Date)
   return rows.sort((a, b) => {
     for (const name of key) {
       const [left, right] = [comparable(a[name]), comparable(b[name])]
       if (left < right) return -1
       if (left > right) return 1
+      const microseconds = isDate(left) && isDate(right) ? microsecondsOf(left) - microsecondsOf(right) : 0
+      if (microseconds !== 0) return microseconds
     }
     return 0
   })
