@@ -132,8 +132,16 @@ function homeOf(databases: readonly DatabaseHandle[], home: DatabaseHandle | und
 
 /** Returns true if all handles refer to the same PostgreSQL database, even if the handles have different names. */
 function isOnePostgres(databases: readonly DatabaseHandle[]): boolean {
-  const servers = new Set(databases.map(({ options }) => options['url'] ?? options['pool']))
-  return servers.size === 1 && databases.every(({ engine }) => engine === 'postgres')
+  return new Set(databases.map(serverDatabaseOf)).size === 1 && databases.every(({ engine }) => engine === 'postgres')
+}
+
+/**
+ * Returns a value that is the same for all handles that refer to one database on a server. A handle without a URL
+ * counts as a separate database.
+ */
+export function serverDatabaseOf(handle: DatabaseHandle): unknown {
+  const { url, pool, address } = handle.options
+  return url ?? pool ?? address ?? handle
 }
 
 /** Converts the app's `queue` option into the `queue` and `log` fields of a `Definition`. Throws 'option-invalid'. */

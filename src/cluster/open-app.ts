@@ -26,7 +26,7 @@ export interface OpenAppOptions
   /** Called after home has been opened, so that the app's database files exist. */
   readonly openLoader: () => Promise<QueryLoader>
   readonly services: Pick<OpenOwnerOptions['services'], 'metrics' | 'openapi'>
-  /** Wraps the function that opens a file-based home, for example to retry while the file is in use, or to observe commits in tests. */
+  /** Wraps the function that opens home, for example to retry while its file is in use, or to observe commits in tests. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly nodeIdentity: NodeIdentity
   /**
@@ -131,6 +131,7 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     services,
     name: nodeName,
     home,
+    wrapOpenHome,
     queries,
     freshness,
     host: linkHost ?? home.host,

@@ -54,6 +54,8 @@ export interface OwnershipDependencies
   extends Omit<OpenOwnerOptions, 'openHome' | 'openQueries' | 'failed' | 'hasOtherNodes' | 'checkOwnership'> {
   readonly name: string
   readonly home: SharedHome
+  /** Wraps the function that opens home when this node becomes the owner. */
+  readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly queries: Queries
   readonly freshness: CacheFreshness
   /** The address on which this node listens for other nodes. */
@@ -281,7 +283,7 @@ export class OwnershipController {
   }
 
   async #takeOver(isStarting: boolean): Promise<void> {
-    const { home, queries, freshness, links: _, ...dependencies } = this.#dependencies
+    const { home, queries, freshness, wrapOpenHome, links: _, ...dependencies } = this.#dependencies
     const { clusterState } = this.heartbeats
     // Only the node whose owner process exited knows how that process exited.
     const previousOwner =
@@ -309,7 +311,7 @@ export class OwnershipController {
         ...dependencies,
         previousOwner,
         hasOtherNodes,
-        openHome,
+        openHome: wrapOpenHome?.(openHome) ?? openHome,
         openQueries,
         failed: onOwnerFailed,
         checkOwnership: () => this.#checkForNewOwner(),

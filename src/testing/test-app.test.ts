@@ -7,8 +7,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, test, vi } from 'vitest'
 import { z } from 'zod'
-import { codeOf, temporaryFolder } from '../../test/support/apps.ts'
+import { errorOf, temporaryFolder } from '../../test/support/apps.ts'
 import { refusingAddress } from '../../test/support/refusing-address.ts'
+import { mysql } from '../entries/mysql.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type App, accept, command, type DatabaseHandle, defineApp, reject, table } from '../index.ts'
@@ -79,10 +80,29 @@ describe('a test app', () => {
     expect(existsSync(file)).toBe(false)
     expect(await app.status()).toMatchObject({ state: 'starting' })
   })
+})
 
-  test('refuses an app whose databases are on servers', async () => {
-    const remote = defineApp({ name: 'remote', commands: [put(postgres('notes', { url: `postgres://${refusingAddress}/notes` }))] })
-    expect(await codeOf(createTestApp(remote))).toBe('option-invalid')
+describe.each([
+  ['postgres', postgres],
+  ['mysql', mysql],
+] as const)('an app with a %s database whose URL is unset', (engine, declare) => {
+  const define = (): App => defineApp({ name: 'remote', commands: [put(declare('notes', { url: undefined }))] })
+
+  test('can be defined, but does not start', async () => {
+    const error = await errorOf(define().start({ dataDir: temporaryFolder() }))
+    expect(error).toMatchObject({ code: 'option-invalid', message: expect.stringContaining("'notes' needs either a url") })
+  })
+
+  test.each([
+    ['no server', undefined, 'option-invalid', `{ servers: { ${engine}: url } }`],
+    ['an unset server', { [engine]: undefined }, 'option-invalid', `{ servers: { ${engine}: url } }`],
+    ['a URL in place of the object', `${engine}://${refusingAddress}`, 'option-invalid', 'must be an object'],
+    ['a misspelt engine', { [`${engine}l`]: '' }, 'option-unknown', `'${engine}'`],
+    ['an invalid URL', { [engine]: 'nonsense' }, 'option-invalid', `servers.${engine}`],
+    ['an unreachable server', { [engine]: `${engine}://${refusingAddress}` }, 'engine-unavailable', refusingAddress],
+  ])('is refused by createTestApp with %s', async (_what, servers, code, cause) => {
+    const error = await errorOf(createTestApp(define(), { servers: servers as never }))
+    expect(error).toMatchObject({ code, message: expect.stringContaining(cause) })
   })
 })
 

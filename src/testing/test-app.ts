@@ -1,25 +1,19 @@
 /**
- * Lets users run their app in tests. A test app is the real app, running on SQLite files in a temporary folder that is
- * deleted when the app stops. Any number of test apps can be created from one app definition.
+ * Lets users run their app in tests. A test app is the real app, running on temporary databases that are deleted when
+ * the app stops. Any number of test apps can be created from one app definition.
  */
-import { rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { App, Outcome } from '../app/contract.ts'
 import type { Definition } from '../app/definition.ts'
-import { openDatabase } from '../connections/sqlite/file.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
-import { type SqliteOptions, sqlite } from '../databases/sqlite/database.ts'
-import { writeHandle } from '../databases/sqlite/database-handles.ts'
-import { DatabaseMethods } from '../databases/sqlite/methods/database-methods.ts'
-import type { BatchRecord, Home, OpenHome } from '../home/contract.ts'
-import { retryWhileLocked } from '../home/sqlite/file.ts'
+import type { BatchRecord } from '../home/contract.ts'
 import { HeadraceApp } from '../process/define-app.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
-import { checkNames } from '../std/options/bounds.ts'
-import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { makeTemporaryFolder } from '../std/os/private-files.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { checkNames } from '../std/options/bounds.ts'
+import { withCommitListener } from './commit-listener.ts'
+import { TestDatabases } from './databases/test-databases.ts'
 
 /** An event that a command has emitted. */
 export interface TestEvent {
@@ -32,7 +26,21 @@ export interface TestEvent {
 export interface TestAppOptions {
   /** The clock that supplies each command's `acceptedAt`, in milliseconds since 1970. Default: the system clock. */
   readonly now?: (() => number) | undefined
-  /** If true, replaces each server database with a SQLite file. The app's schema and SQL must then work on both engines. Default: false. */
+  /**
+   * The URL of a server for each engine that the app uses. The test app creates a scratch database on that server for
+   * each of the app's databases, and `stop()` drops them. The account must be allowed to create databases.
+   */
+  readonly servers?: { readonly postgres?: string | undefined; readonly mysql?: string | undefined } | undefined
+  /**
+   * Creates your tables in a scratch database, for example with your ORM's migrations. It receives the URL of the empty
+   * database, and the name that the app gives to that database. Headrace's tables and the `schema` are created
+   * afterwards. It is not called for SQLite files.
+   */
+  readonly migrate?: ((url: string, name: string) => unknown) | undefined
+  /**
+   * If true, replaces each server database that has no URL in `servers` with a SQLite file. The app's schema and SQL
+   * must then work on both engines. Default: false.
+   */
   readonly onSqlite?: boolean | undefined
 }
 
@@ -54,22 +62,22 @@ export interface TestApp extends App {
 const retryMs = 1
 
 /**
- * Starts a copy of the app for one test. The original app is not modified, and its database files are not touched.
+ * Starts a copy of the app for one test. The original app is not modified, and its databases are not touched.
  *
- * Throws 'option-unknown' for an unknown option. Throws 'option-invalid' if the app has a server database and
- * `onSqlite` is not set.
+ * Throws 'option-unknown' for an unknown option. Throws 'option-invalid' if the app has a server database, and neither
+ * `servers` nor `onSqlite` says where to run it. Throws 'engine-unavailable' if a server is unreachable, and
+ * 'engine-refused' if the account may not create databases.
  */
-export async function createTestApp(app: App, testOptions: TestAppOptions = {}): Promise<TestApp> {
-  checkNames('createTestApp', testOptions, ['now', 'onSqlite'])
-  const { onSqlite = false, ...options } = testOptions
-  if (!onSqlite) refuseServers(app.definition)
-  const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-test-'))
-  const test = new RunningTestApp(withSqliteInFolder(app.definition, folder), folder, options)
+export async function createTestApp(app: App, options: TestAppOptions = {}): Promise<TestApp> {
+  checkNames('createTestApp', options, ['now', 'servers', 'migrate', 'onSqlite'])
+  const databases = await TestDatabases.create(app.definition, options)
+  const test = new RunningTestApp(testDefinitionOf(app.definition, databases), databases, options.now)
   try {
-    await test.start({ dataDir: folder })
+    await test.start({ dataDir: databases.folder })
     return test
   } catch (error) {
-    await test.stop()
+    // Ignore errors from the cleanup, so that they don't hide the reason why the app failed to start.
+    await test.stop().catch(() => undefined)
     throw error
   }
 }
@@ -77,92 +85,47 @@ export async function createTestApp(app: App, testOptions: TestAppOptions = {}):
 class RunningTestApp extends HeadraceApp implements TestApp {
   readonly outcomes: Outcome[]
   readonly events: TestEvent[]
-  readonly #folder: string
+  readonly #databases: TestDatabases
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The app of this test is stopped, and its databases are gone.'))
-  readonly #databases = new Map<string, { readonly database: Database; close(): void }>()
 
-  constructor(definition: Definition, folder: string, options: TestAppOptions) {
+  constructor(definition: Definition, databases: TestDatabases, now: TestAppOptions['now']) {
     const [outcomes, events]: [Outcome[], TestEvent[]] = [[], []]
     const onCommit = (record: BatchRecord): void => {
       outcomes.push(...record.outcomes.map(({ body }) => JSON.parse(body) as Outcome))
       for (const { topic, key, headers, body } of record.events)
         events.push({ topic, key, message: JSON.parse(body), headers: JSON.parse(headers) as TestEvent['headers'] })
     }
-    super(definition, { ...options, wrapOpenHome: (open) => withCommitListener(open, onCommit) })
+    super(definition, { now, wrapOpenHome: (open) => withCommitListener(open, onCommit) })
     this.outcomes = outcomes
     this.events = events
-    this.#folder = folder
+    this.#databases = databases
   }
 
   database({ name }: DatabaseHandle): Database {
     this.#lifetime.throwIfClosed()
-    const cached = this.#databases.get(name)
-    if (cached !== undefined) return cached.database
-    if (!this.definition.databases.some((each) => each.name === name))
-      throw new HeadraceError('app-invalid', `The app '${this.name}' has no database '${name}'.`)
-    const file = openDatabase(name, join(this.#folder, `${name}.sqlite`), { synchronous: 'normal', busyTimeoutMs: 0 })
-    const methods = new DatabaseMethods(name, file)
-    const database = writeHandle((call) =>
-      retryWhileLocked(name, () => {
-        this.#lifetime.throwIfClosed()
-        return methods.run(call)
-      }),
-    )
-    this.#databases.set(name, { database, close: () => file.close() })
-    return database
+    const found = this.#databases.byName.get(name)
+    if (found === undefined) throw new HeadraceError('app-invalid', `The app '${this.name}' has no database '${name}'.`)
+    return found.open(this.#lifetime)
   }
 
   override stop(): Promise<void> {
-    return this.#lifetime.close(() =>
-      super.stop().finally(() => {
-        for (const { close } of this.#databases.values()) close()
-        rmSync(this.#folder, { recursive: true, force: true })
-      }),
-    )
+    return this.#lifetime.close(() => super.stop().finally(() => this.#databases.drop()))
   }
 }
 
-function refuseServers({ databases }: Definition): void {
-  const server = databases.find(({ engine }) => engine !== 'sqlite')
-  if (server !== undefined)
-    throw new HeadraceError(
-      'option-invalid',
-      `createTestApp runs apps only on SQLite files, but '${server.name}' is on a server. Pass { onSqlite: true } if the app's SQL also works on SQLite, or start the app itself against a test database.`,
-    )
-}
-
-/** Returns a copy of the app definition in which every database is a SQLite file in `folder`, and commands do not pass through a queue. */
-function withSqliteInFolder(definition: Definition, folder: string): Definition {
-  const { databases, events, options } = definition
+/** Returns a copy of the app definition that uses the test's databases, and in which commands do not pass through a queue. */
+function testDefinitionOf(definition: Definition, { byName, folder }: TestDatabases): Definition {
+  const { events, options } = definition
+  const databases = [...byName.values()].map(({ handle }) => handle)
   return {
     ...definition,
-    home: definition.home ?? databases[0]?.name ?? null,
-    databases: databases.map(({ name, options: { schema } }) => sqlite(name, schema === undefined ? {} : ({ schema } as SqliteOptions))),
-    options: { ...options, retryBaseMs: retryMs, retryMaxMs: retryMs },
+    home: definition.home ?? databases.find(({ engine }) => engine === 'sqlite')?.name ?? null,
+    databases,
+    // A node whose home is in PostgreSQL listens for other nodes. Test apps run in parallel, so they cannot share the app's port.
+    options: { ...options, retryBaseMs: retryMs, retryMaxMs: retryMs, linkHost: '127.0.0.1', linkPort: 0 },
     queue: null,
     log: null,
     eventLog: null,
     events: events === null ? null : { ...events, queue: sqliteQueue({ file: join(folder, 'events.queue') }) },
-  }
-}
-
-/** Wraps the function that opens home, so that `onCommit` receives the record of each batch after the batch has committed. */
-function withCommitListener(open: OpenHome, onCommit: (record: BatchRecord) => void): OpenHome {
-  return async (options) => {
-    const home: Home = await open(options)
-    const begin = home.begin.bind(home)
-    return Object.assign(home, {
-      async begin(...args: Parameters<Home['begin']>) {
-        const batch = await begin(...args)
-        const commit = batch.commit.bind(batch)
-        return Object.assign(batch, {
-          async commit(record: BatchRecord) {
-            const committed = await commit(record)
-            onCommit(record)
-            return committed
-          },
-        })
-      },
-    })
   }
 }

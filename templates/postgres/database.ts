@@ -1,6 +1,6 @@
 import { postgres } from 'headrace/postgres'
 
-// `npm run migrate` runs the whole schema each time, and the tests run it on SQLite.
+// `npm run migrate` runs the whole schema each time, and the tests run it on SQLite unless TEST_POSTGRES_URL is set.
 export const shop = postgres('shop', {
   url: process.env.DATABASE_URL ?? 'postgres://localhost/my-shop',
   schema: `

@@ -4,7 +4,8 @@ import { createTestApp } from 'headrace/testing'
 import shop, { add, buy, left } from './app.ts'
 
 // Each test runs the real app on its own SQLite files, so the tests need no server.
-const start = () => createTestApp(shop, { onSqlite: true })
+// If the app uses PostgreSQL, set TEST_POSTGRES_URL to give each test a scratch database on that server instead.
+const start = () => createTestApp(shop, { onSqlite: true, servers: { postgres: process.env.TEST_POSTGRES_URL } })
 
 test('100 buyers at once get no more than there is', async (t) => {
   const app = await start()

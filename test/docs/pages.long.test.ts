@@ -27,7 +27,7 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/start/tables.md': {},
   'docs/concepts/overload.md': {},
   'docs/start/databases.md': {},
-  'docs/start/testing.md': {},
+  'docs/start/testing.md': { TEST_POSTGRES_URL: 'postgres' },
   'docs/integrate/in-process.md': {},
   'docs/integrate/fastify.md': {},
   'docs/integrate/existing-app.md': { DATABASE_URL: 'postgres' },

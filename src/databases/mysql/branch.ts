@@ -128,7 +128,12 @@ export class MysqlBranch implements Branch {
         this.#wrote = true
       },
     })
-    this.database = databaseOf((call) => this.#enqueue((options) => this.#run(call, options)))
+    this.database = databaseOf((call) => this.runCall(call))
+  }
+
+  /** Runs one call of a database method in this branch. */
+  runCall(call: MethodCall): Promise<readonly Row[] | number> {
+    return this.#enqueue((options) => this.#run(call, options))
   }
 
   get wrote(): boolean {

@@ -46,7 +46,6 @@ describe('a MySQL handle', () => {
 
   it.each<[string, string, unknown, string]>([
     ['a name with capitals', 'Wallet', { url }, 'option-invalid'],
-    ['no connection settings', 'wallet', {}, 'option-invalid'],
     ['an unknown option', 'wallet', { url, poolmax: 1 }, 'option-unknown'],
     ['a URL with another scheme', 'wallet', { url: `postgres://u:${secret}@h/d` }, 'option-invalid'],
     ['an invalid URL', 'wallet', { url: secret }, 'option-invalid'],

@@ -3,7 +3,7 @@ import type { Pool } from 'mysql2/promise'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
-import { checkHandleOptions } from '../sql/database-options.ts'
+import { checkHandleOptions, missingUrlError } from '../sql/database-options.ts'
 import { loadDriver } from '../../connections/mysql/driver.ts'
 import { addressOf, checkPool, limitOf, openPool, allowsMultipleStatements } from '../../connections/mysql/pool.ts'
 import { MysqlParticipant } from './participant.ts'
@@ -12,7 +12,11 @@ import { type MysqlTarget, mysqlTarget } from '../../connections/mysql/url.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 
 export interface MysqlOptions {
-  /** The connection URL, as `mysql://user:password@host:port/database`. `mariadb://` is equivalent. Set either this option or `pool`. */
+  /**
+   * The connection URL, as `mysql://user:password@host:port/database`. `mariadb://` is equivalent. Set either this option
+   * or `pool`. A missing URL is refused only when the database is opened, so a test can import the app without setting
+   * the URL.
+   */
   readonly url?: string | undefined
   /**
    * Your own `mysql2/promise` pool. Use the pool only for Headrace, because Headrace changes the settings of its
@@ -52,15 +56,15 @@ const auxiliaryMax = 4
 export function mysql<const Name extends string>(name: Name, options: MysqlOptions): ParticipantHandle<Name> {
   checkHandleOptions('MySQL', name, options, optionNames)
   const { url, pool, schema, headraceSchema, poolMax = 10, statementTimeoutMs = 10_000, connectTimeoutMs = 5_000 } = options
-  if ((url === undefined) === (pool === undefined))
-    throw new HeadraceError('option-invalid', `MySQL '${name}' needs either a url or a pool of your own.`)
+  if (url !== undefined && pool !== undefined)
+    throw new HeadraceError('option-invalid', `MySQL '${name}' needs either a url or a pool of your own, but not both.`)
   checkInteger(`poolMax of MySQL '${name}'`, poolMax, 1, 1_000)
   checkInteger(`statementTimeoutMs of MySQL '${name}'`, statementTimeoutMs, 10, 3_600_000)
   checkInteger(`connectTimeoutMs of MySQL '${name}'`, connectTimeoutMs, 10, 600_000)
   if (headraceSchema !== undefined) checkDatabaseName(`headraceSchema of MySQL '${name}'`, headraceSchema)
   const target = url === undefined ? null : mysqlTarget(`MySQL '${name}'`, url)
   if (pool !== undefined) checkPool(name, pool)
-  const address = target?.address ?? addressOf(pool as Pool)
+  const address = pool === undefined ? target?.address : addressOf(pool)
   const visibleOptions: Record<string, unknown> = {
     address,
     poolMax,
@@ -79,6 +83,7 @@ export function mysql<const Name extends string>(name: Name, options: MysqlOptio
     tableCatalog,
     async connect({ branchesMax, idleMsMin = 0 }: ConnectOptions = {}): Promise<Participant> {
       if (branchesMax !== undefined) checkInteger('branchesMax', branchesMax, 1, 10_000)
+      if (address === undefined) throw missingUrlError('MySQL', name)
       const driver = await loadDriver()
       const common = {
         name,

@@ -130,7 +130,12 @@ export class PostgresBranch implements Branch {
       ...timeouts.map((timeout) => cachedPart(`set local ${timeout}`)),
       ...(lacksSettings ? settingParts : []),
     ]
-    this.database = databaseOf((call) => this.#run(call))
+    this.database = databaseOf((call) => this.runCall(call))
+  }
+
+  /** Runs one call of a database method in this branch. */
+  runCall(call: MethodCall): Promise<Row[] | number> {
+    return this.#run(call)
   }
 
   /** Begins a branch. If this throws, the transaction has been rolled back and the connection released. */

@@ -5,6 +5,7 @@
 import type { PoolConfig } from 'pg'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
+import { missingUrlError } from '../sql/database-options.ts'
 import { Connections } from './connections.ts'
 import { type ResolvedOptions, resolveOptions, type PostgresOptions, redactOptions } from './options.ts'
 import { PostgresParticipant } from './participant.ts'
@@ -40,8 +41,9 @@ async function connect(name: string, resolved: ResolvedOptions, { branchesMax, i
   const common = { name, connectTimeoutMs, types: columnTypes, statementsMax: options.preparedStatementsMax }
   if (pool !== undefined)
     return new PostgresParticipant(name, options, new Connections(ConnectionPool.wrap(pool, common), branchesMax), null)
+  if (settings === undefined) throw missingUrlError('PostgreSQL', name)
   const config = (purpose: string, max: number): PoolConfig => ({
-    ...settings?.(),
+    ...settings(),
     application_name: `headrace:${name}:${purpose}`,
     pipeline,
     max,

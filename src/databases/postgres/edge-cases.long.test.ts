@@ -837,7 +837,7 @@ describe('postgres(name, options)', () => {
     expect([error.code, error.message]).toEqual(['option-unknown', expect.stringContaining("'poolMax'")])
     for (const make of [
       () => postgres('Left', { url: 'postgres://a/b' }),
-      () => postgres('left', {}),
+      () => postgres('left', {}).connect(),
       () => postgres('left', { url: 'http://a/b' }),
       () => postgres('left', { url: 'postgres://a/b', pool: {} as never }),
       () => postgres('left', { url: 'postgres://a/b', poolMax: 0 }),

@@ -9,7 +9,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { checkHandleOptions } from '../sql/database-options.ts'
 
 export interface PostgresOptions {
-  /** The connection URL, in the form `postgres://user:password@host:port/database`. */
+  /**
+   * The connection URL, in the form `postgres://user:password@host:port/database`. A missing URL is refused only when the
+   * database is opened, so a test can import the app without setting the URL.
+   */
   readonly url?: string | undefined
   /** Your own `pg` pool, to use instead of `url`. Headrace does not close this pool. */
   readonly pool?: Pool | undefined
@@ -71,7 +74,7 @@ type Bounds = { readonly [Name in keyof typeof bounds]: number }
 
 /** The PostgreSQL options after validation, with defaults applied. */
 export interface ResolvedOptions extends Bounds {
-  /** Returns the client settings that were parsed from `url`. Undefined if the user passed a pool. */
+  /** Returns the client settings that were parsed from `url`. Undefined if the user passed no URL. */
   readonly settings: (() => ClientConfig) | undefined
   readonly pool: Pool | undefined
   readonly schema: string | undefined
@@ -89,8 +92,7 @@ export function resolveOptions(name: string, options: PostgresOptions): Resolved
   const invalid = (message: string): HeadraceError => new HeadraceError('option-invalid', message)
   const ofDatabase = `of PostgreSQL '${name}'`
   const { url, pool, schema, headraceSchema, isolation = 'read committed', pipeline = true } = options
-  if ((url === undefined) === (pool === undefined))
-    throw invalid(`Specify either the url ${ofDatabase} or a pool of your own, but not both.`)
+  if (url !== undefined && pool !== undefined) throw invalid(`Specify either the url ${ofDatabase} or a pool of your own, but not both.`)
   if (url !== undefined && !isPostgresUrl(url))
     throw invalid(`The url ${ofDatabase} is not valid: use postgres://user:password@host:port/database.`)
   if (pool !== undefined) {

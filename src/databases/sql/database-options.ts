@@ -36,3 +36,15 @@ export function checkHandleOptions(
       `The option 'schema' of ${engine} '${name}' must be a string${allowsSteps ? ', or a list of strings' : ''}.`,
     )
 }
+
+/**
+ * Returns the error for a server database that has neither a URL nor a pool. Such a database can be declared, because a
+ * test app or `--url` may supply the URL, but it cannot be opened.
+ */
+export function missingUrlError(engine: string, name: string): HeadraceError {
+  return new HeadraceError(
+    'option-invalid',
+    `${engine} '${name}' needs either a url or a pool of your own. If the url comes from an environment variable, set that variable.`,
+    { details: { database: name, option: 'url' } },
+  )
+}
