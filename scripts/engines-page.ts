@@ -80,6 +80,21 @@ const flags: Readonly<Record<Flag, readonly [withIt: string, without: string]>> 
   receipts: ['An event is published only once, even after a crash.', 'An event may be published again, with the same id.'],
 }
 
+/** The engines that use the protocol of PostgreSQL or MySQL: whether Headrace was run on each, and what Headrace reports there. */
+const compatibleEngines = [
+  [
+    '[Citus](postgres.md#citus)',
+    'Yes, on 12.1. With distributed tables, a command was applied twice after a crash.',
+    'Reports distributed and reference tables as an error, but starts. Citus without such tables is no problem.',
+  ],
+  ['CockroachDB, YugabyteDB', 'No.', 'Warns that the engine is not supported. If the engine lacks a feature, the error names the engine.'],
+  [
+    'TiDB, Vitess (also as PlanetScale)',
+    'No. They have no XA transactions, which every write needs.',
+    'Refuses the server with `engine-refused`.',
+  ],
+]
+
 const code = (text: string): string => `\`${text}\``
 
 export function enginesPage(table: (header: readonly string[], rows: readonly (readonly string[])[]) => string): string {
@@ -100,6 +115,14 @@ ${table(['Engine', 'Entry point', 'Client package', 'Roles and their functions',
 - PostgreSQL and MySQL can store the saga log through \`participantSagaLog\`.
 - SQLite cannot prepare transactions, so a transaction may write to at most one SQLite file.
 - Kafka needs Node.js 22.22 or newer.
+
+## Compatible engines
+
+Some engines accept the clients of PostgreSQL or MySQL, but commit transactions differently. \`headrace migrate\`, \`headrace doctor --url\` and every start recognise the following engines.
+
+${table(['Engine', 'Tried', 'What Headrace does'], compatibleEngines)}
+
+Headrace recognises Citus by its catalog, and the other engines by the version that they report. A proxy or a setting that replaces the version hides the engine.
 
 ## Capabilities
 

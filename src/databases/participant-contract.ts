@@ -138,7 +138,12 @@ export interface Finding {
   readonly message: string
   /** How to fix the reported problem. */
   readonly remedy?: string
+  /** True for an error that is only logged when an app starts. Any other error prevents the start. */
+  readonly allowsStart?: boolean
 }
+
+/** Returns true if an app must not start on a database that has this finding. */
+export const preventsStart = ({ level, allowsStart }: Finding): boolean => level === 'error' && allowsStart !== true
 
 /** The locked table or row that a statement waited for. */
 export interface LockedResource {
@@ -256,6 +261,11 @@ export interface Participant {
    * first in the result. Set `asHome` if this is the app's only database, and therefore its home.
    */
   check(asHome?: boolean): Promise<Finding[]>
+  /**
+   * Runs only the part of `check` that reports a server on which the guarantees do not hold or have not been tried,
+   * such as Citus. Reads no table of Headrace or of the app, so it does not wait for their locks.
+   */
+  checkEngine?(): Promise<Finding[]>
   /** Throws 'disk-full' unless the server has space to write about one more megabyte. Changes no table. */
   checkRoom?(): Promise<void>
   /** Lists the transactions that hold, or may hold, a lock on the row or its table, oldest first. Takes no row locks itself. */

@@ -32,7 +32,7 @@ export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'dat
 /** The order of the findings in the report. A problem found by an earlier check may be the cause of the problems found by later checks. */
 const checkOrder = [
   ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'events', 'blocked-keys', 'dead-letters'],
-  ...['dead-events', 'commands', 'slow-command', 'tenants', 'draining', 'troubles', 'ready'],
+  ...['dead-events', 'commands', 'slow-command', 'tenants', 'engine', 'draining', 'troubles', 'ready'],
 ]
 const urgency: Readonly<Record<Level, number>> = { error: 0, warn: 1, unknown: 2, info: 3, ok: 3 }
 
@@ -50,7 +50,7 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
   const databaseFindings =
     'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
   // If a fresh database probe has found an error, omit the database problem that the owner recorded earlier.
-  const isNew = ({ check }: Finding): boolean => check !== 'database' || databaseFindings.every(({ level }) => level !== 'error')
+  const isNew = ({ check }: Finding): boolean => check !== 'database' || !databaseFindings.some(isDatabaseFailure)
   const findings = [
     ...databaseFindings,
     ...nodeListFindings(nodes, databaseFindings),
@@ -60,6 +60,9 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
   const rank = ({ check }: Finding): number => (checkOrder.includes(check) ? checkOrder.indexOf(check) : checkOrder.indexOf('troubles'))
   return reportOf(findings.sort((a, b) => urgency[a.level] - urgency[b.level] || rank(a) - rank(b)))
 }
+
+/** Returns true for a failed probe of a database. An error about a database's engine does not mean that the database is down. */
+const isDatabaseFailure = ({ check, level }: Finding): boolean => check === 'database' && level === 'error'
 
 /** Recognizes the errors with which a link or an HTTP server of an earlier release refuses an operation that it does not support. */
 const isUnknownCall = (error: unknown): boolean => ['link-broken', 'route-unknown'].includes(fieldOf(error, 'code') as string)
@@ -122,7 +125,7 @@ function nodeListFindings(nodes: ProbeResult<readonly NodeStatus[]>, databases: 
   if (!('answer' in nodes))
     return [finding('nodes', 'unknown', `The list of nodes is not available. ${nodes.reason}`, 'Run the check against another node.')]
   const isShared = nodes.answer.length > 1
-  if (isShared && databases.some(({ level }) => level === 'error'))
+  if (isShared && databases.some(isDatabaseFailure))
     return [
       finding(
         'nodes',

@@ -90,7 +90,8 @@ async function migrateOne(
     const connectionError = findConnectionError(found)
     reached = connectionError === null
     if (connectionError !== null) error ??= { code: 'engine-unavailable', message: connectionError }
-    else findings = found
+    // If an unsupported engine made the migration fail, report the engine only once.
+    else findings = found.filter(({ name, message }) => name !== 'engine' || message !== error?.message)
   }
   await participant?.close()
   return { ...identity, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }

@@ -25,6 +25,8 @@ interface Login {
 export interface CoreConnection extends NodeJS.EventEmitter {
   readonly config: { clientFlags: number; jsonStrings: boolean; decimalNumbers: boolean; charsetNumber: number } & Login
   clientEncoding: string
+  /** The server's greeting. `mysql2` has no public way to read it from a pooled connection. */
+  readonly _handshakePacket?: { readonly serverVersion?: string } | null
   readonly stream: { destroy(error: Error): void }
   /** Returns undefined if the connection is closed. */
   query(options: QueryOptions, done: (error: Error | null, results: unknown, fields: unknown) => void): NodeJS.EventEmitter | undefined

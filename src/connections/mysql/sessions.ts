@@ -16,6 +16,7 @@ import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, mysqlError } from './errors.ts'
+import { refuseLookalike } from './lookalikes.ts'
 import { rowsOf } from './results.ts'
 import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
 
@@ -280,6 +281,7 @@ export class MysqlSessions implements ConnectionHost {
     const { state } = connection
     const run = (text: string) => connection.run(text, { timeoutMs, shape: text, interruptible: false })
     if (state.idleS === null) {
+      refuseLookalike(coreOf(connection.client), this.context)
       state.trustedUntil = performance.now() + readOnlyCheckIntervalMs
       const mark = `headrace ${randomUUID()}`
       // Some MySQL clusters refuse named locks. In that case, continue without the lock.

@@ -18,6 +18,7 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import { isConnectionLost, type QueryPhase, isStalePlan, isRefusedAsReadOnly, postgresError, sqlState } from './errors.ts'
 import { transientReadOnlyError, readOnlyCheckIntervalMs } from '../read-only-server.ts'
 import { requestCancel } from './cancel.ts'
+import { type Lookalike, withLookalikeNote } from './lookalikes.ts'
 import {
   failedStatements,
   pipelineQueryClassOf,
@@ -63,6 +64,8 @@ export interface ServerInfo {
   readonly zone: string
   /** The database's character encoding, such as UTF8 or WIN1252. */
   readonly encoding: string
+  /** The name of the engine if the server only uses PostgreSQL's protocol, and null if it is PostgreSQL. */
+  readonly lookalike: Lookalike | null
 }
 
 /** The state of a `pg` client that persists from one checkout to the next. */
@@ -327,7 +330,7 @@ export class PostgresConnection {
       if (isConnectionLost(error)) this.#markLost(postgresError(this.#name, error, 'statement'))
       // In the 'read' phase, which queries use, the session is deliberately read-only. A refused write then does not mean that
       // the server is read-only.
-      if (!isRefusedAsReadOnly(error) || phase === 'read') throw translated
+      if (!isRefusedAsReadOnly(error) || phase === 'read') throw withLookalikeNote(translated, this.serverInfo.lookalike)
       this.#isReadOnly = true
       throw transientReadOnlyError(translated)
     } finally {

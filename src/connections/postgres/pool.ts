@@ -19,6 +19,7 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { poolTimeoutMessage, postgresError } from './errors.ts'
+import { lookalikeOf, throwSetupError } from './lookalikes.ts'
 import { PlanGeneration, PreparedStatements } from './prepared-statements.ts'
 import { bytesReadBy, type ConnectionOptions, destroySocket, type ClientState, PostgresConnection, serverIsReadOnly } from './connection.ts'
 import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
@@ -54,7 +55,7 @@ const serverInfoQuery = {
   text: `select current_setting('server_version_num')::int as version,
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
   ${serverIsReadOnly} as read_only, pg_backend_pid() as process, current_setting('timezone') as zone,
-  current_setting('server_encoding') as encoding`,
+  current_setting('server_encoding') as encoding, version() as product`,
   // Read all values as text, regardless of the type parsers that the app has configured for its own queries.
   types: { getTypeParser: () => String },
 }
@@ -208,13 +209,14 @@ export class ConnectionPool {
   async #initializeClient(client: PoolClient): Promise<ClientState> {
     const { name, connectTimeoutMs, sessionSettings } = this.options
     const readState = async (): Promise<ClientState> => {
-      const { rows } = await client.query(serverInfoQuery)
+      const onError = (error: unknown): Promise<never> => throwSetupError(name, client, error)
+      const { rows } = await client.query(serverInfoQuery).catch(onError)
       const { version, prepared_max, standby, read_only, process, zone = 'UTC', encoding = 'UTF8' } = rows[0] as Record<string, unknown>
       // A connection pooler handles the startup handshake itself, so the process id that it reports differs from the id of the
       // server process.
       const { processID = Number(process) } = client as { readonly processID?: number }
       const pooled = processID !== Number(process)
-      if (sessionSettings !== undefined && !pooled) await client.query(sessionSettings)
+      if (sessionSettings !== undefined && !pooled) await client.query(sessionSettings).catch(onError)
       return {
         serverInfo: {
           version: Number(version),
@@ -224,6 +226,7 @@ export class ConnectionPool {
           readOnly: isTrue(read_only),
           zone: String(zone),
           encoding: String(encoding),
+          lookalike: lookalikeOf(rows[0].product),
         },
         prepared: new PreparedStatements(this.#plans),
         settings: null,

@@ -46,7 +46,7 @@ export async function checkDatabase(
     })
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
-    findings.push({ name: 'reachable', level: 'error', message: error.message })
+    findings.push({ name: error.details?.['lookalike'] === undefined ? 'reachable' : 'engine', level: 'error', message: error.message })
   }
   return findings.sort((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level))
 }

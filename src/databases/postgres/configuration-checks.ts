@@ -1,6 +1,8 @@
 /** Checks the configuration of a PostgreSQL database, and reports problems that would cause failures later. */
 import type { Finding } from '../participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
+import { lookalikeNote } from '../../connections/postgres/lookalikes.ts'
+import { engineFindings, hasCitusColumn } from './engine-checks.ts'
 import { checkTables } from './system-tables/version-and-access-checks.ts'
 import type { SystemSchema } from './system-tables/schema.ts'
 
@@ -14,7 +16,7 @@ const orphanMinutes = 5
 const settingsQuery = `select current_setting('server_version') as version, current_setting('server_version_num')::int as version_num,
   current_setting('max_prepared_transactions')::int as prepared_max, pg_is_in_recovery() as standby,
   current_setting('default_transaction_read_only') = 'on' as read_only, current_setting('fsync') = 'off' as no_fsync,
-  current_database() as database, current_user as account`
+  current_database() as database, current_user as account, ${hasCitusColumn}`
 
 export const orphansQuery = `select count(*)::int as number, min(gid) as gid, min(owner) as owner from pg_prepared_xacts
 where database = current_database() and prepared < now() - make_interval(mins => $1::int)`
@@ -36,14 +38,23 @@ export async function checkPostgres(
   asHome: boolean,
 ): Promise<Finding[]> {
   const findings: Finding[] = []
+  const { lookalike } = connection.serverInfo
   const report = (findingName: string, level: Finding['level'], message: string, remedy?: string): void => {
-    findings.push({ name: findingName, level, message: `PostgreSQL '${name}' ${message}`, ...(remedy === undefined ? {} : { remedy }) })
+    // A start that fails reports only its first error, so each error names the engine.
+    const note = level === 'error' && lookalike !== null ? ` ${lookalikeNote(lookalike)}` : ''
+    findings.push({
+      name: findingName,
+      level,
+      message: `PostgreSQL '${name}' ${message}${note}`,
+      ...(remedy === undefined ? {} : { remedy }),
+    })
   }
   const query = async (text: string, values: readonly unknown[] = []) =>
     (await connection.query(text, values, 'call', deadlineMs)).rows as Record<string, string | number | boolean | null>[]
 
   const [server] = await query(settingsQuery)
-  const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account } = server ?? {}
+  const { version, version_num, prepared_max, standby, read_only, no_fsync, database, account, has_citus } = server ?? {}
+  findings.push(...(await engineFindings(name, { lookalike, hasCitus: has_citus === true }, query)))
   if (Number(version_num) < versionMin) report('version', 'error', `has version ${version}.`, 'Use PostgreSQL 12 or newer.')
   else report('version', 'ok', `responds: version ${version}, database ${database}, user ${account}.`)
 

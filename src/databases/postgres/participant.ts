@@ -29,6 +29,7 @@ import { checkPostgres } from './configuration-checks.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import type { Connections } from './connections.ts'
 import { terminateOlderSessions, lockIdOf } from './epoch-locks.ts'
+import { engineFindings, hasCitusColumn } from './engine-checks.ts'
 import { findLockHolders } from './lock-holders.ts'
 import { noResult, type PipelineStatement, type Result } from '../../connections/postgres/pipeline.ts'
 import type { ResolvedOptions } from './options.ts'
@@ -396,6 +397,17 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
       return [{ name: 'check', level: 'error', message: error.message }]
+    } finally {
+      connection.release()
+    }
+  }
+
+  async checkEngine(): Promise<Finding[]> {
+    const connection = await (this.#readers ?? this.#branches).acquire()
+    const query = async (text: string): Promise<readonly Row[]> => (await connection.query(text, [], 'call', this.#callDeadlineMs)).rows
+    try {
+      const hasCitus = (await query(`select ${hasCitusColumn}`))[0]?.['has_citus'] === true
+      return await engineFindings(this.name, { lookalike: connection.serverInfo.lookalike, hasCitus }, query)
     } finally {
       connection.release()
     }

@@ -12,7 +12,7 @@
 import { rowSecurityMessages } from '../../connections/postgres/schema.ts'
 import { randomUUID } from 'node:crypto'
 import type { Row } from '../../databases/contract.ts'
-import type { ParticipantHandle } from '../../databases/participant-contract.ts'
+import { type ParticipantHandle, preventsStart } from '../../databases/participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { sqlState } from '../../connections/postgres/errors.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
@@ -209,7 +209,7 @@ class PostgresCluster implements SharedHome {
     const participant = await this.#handle.connect({ branchesMax: 1 })
     try {
       this.#lifetime.throwIfClosed()
-      const problem = (await this.#lifetime.untilClosed(participant.check(true))).find(({ level }) => level === 'error')
+      const problem = (await this.#lifetime.untilClosed(participant.check(true))).find(preventsStart)
       if (problem !== undefined) throw new HeadraceError('database-unfit', problem.message, { details: { database: participant.name } })
     } finally {
       await closeWithTimeout(participant)

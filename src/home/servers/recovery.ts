@@ -6,7 +6,7 @@ import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
 import type { DecidingHome, HomeOptions } from '../contract.ts'
-import type { Decision, PartitionEpoch, Participant } from '../../databases/participant-contract.ts'
+import { type Decision, type PartitionEpoch, type Participant, preventsStart } from '../../databases/participant-contract.ts'
 import { retry, isRetryable } from '../../std/async/retry.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 import type { Coordinator } from '../../transaction/coordinator-contract.ts'
@@ -99,8 +99,8 @@ async function claim(participant: Participant, options: HomeOptions, deployment:
 }
 
 /**
- * Throws 'database-unfit' if the database has a problem that would cause failures later. Warnings are only logged.
- * `checkReachable` must throw if the database has become unavailable since the last query.
+ * Throws 'database-unfit' if the database has a problem that would cause failures later. Warnings, and errors that allow
+ * a start, are only logged. `checkReachable` must throw if the database has become unavailable since the last query.
  */
 export async function checkPrerequisites(
   participant: Participant,
@@ -112,18 +112,19 @@ export async function checkPrerequisites(
   let findings = await participant.check(asHome)
   // The check of the database's setup also reports an error if the connection is merely lost during the check. So repeat the
   // check before refusing the database.
-  for (let checks = 1; checks < checksMax && findings.some(({ level }) => level === 'error'); checks++) {
+  for (let checks = 1; checks < checksMax && findings.some(preventsStart); checks++) {
     await checkReachable()
     findings = await participant.check(asHome)
   }
-  for (const { level, message, remedy = '' } of findings) {
+  for (const finding of findings) {
+    const { level, message, remedy = '' } = finding
     if (level === 'ok') continue
     const text = `Database '${name}': ${message} ${remedy}`.trimEnd()
-    if (level === 'error') {
+    if (preventsStart(finding)) {
       await checkReachable()
       throw new HeadraceError('database-unfit', text, { details: { database: name } })
     }
-    publish('headrace:notice', () => ({ app, level: 'warn', message: text }))
+    publish('headrace:notice', () => ({ app, level: level === 'error' ? 'error' : 'warn', message: text }))
   }
 }
 

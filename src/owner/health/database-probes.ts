@@ -39,15 +39,28 @@ async function probeDatabase<T>(handle: ParticipantHandle, request: (participant
   }
 }
 
-/** Creates the operation that reports whether this node can reach each database server. */
+/** Creates the operation that reports whether this node can reach each database server, and whether its engine is supported. */
 export function databasesOperation(databases: readonly DatabaseHandle[]): () => Promise<Finding[]> {
-  return singleFlight(() => Promise.all(databases.filter(isOnServer).map(checkReachable)))
+  return singleFlight(async () => (await Promise.all(databases.filter(isOnServer).map(checkServer))).flat())
 }
 
-async function checkReachable(handle: ParticipantHandle): Promise<Finding> {
-  const { name: database, options } = handle
-  const result = await probeDatabase(handle, ({ reader }) => reader.sql`select 1`)
-  if ('answer' in result) return finding('database', 'ok', `'${database}' responds.`, undefined, { database })
+async function checkServer(handle: ParticipantHandle): Promise<Finding[]> {
+  const details = { database: handle.name }
+  const result = await probeDatabase(handle, async (participant) => {
+    await participant.reader.sql`select 1`
+    return (await participant.checkEngine?.()) ?? []
+  })
+  if (!('answer' in result)) return [unreachableFinding(handle, result)]
+  return [
+    finding('database', 'ok', `'${handle.name}' responds.`, undefined, details),
+    ...result.answer.map(({ level, message, remedy }) => finding('engine', level === 'warning' ? 'warn' : level, message, remedy, details)),
+  ]
+}
+
+function unreachableFinding(
+  { name: database, options }: ParticipantHandle,
+  result: { readonly reason: string; readonly error: unknown },
+): Finding {
   const errorFinding = (found: string, remedy: string): Finding => finding('database', 'error', found, remedy, { database })
   if (isOutOfConnections(result.error))
     return errorFinding(

@@ -51,6 +51,7 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
       return rowsOf('set_config:text', [{ set_config: '0' }])
     },
   ],
+  [/^select to_regclass\('pg_catalog.pg_dist_partition'\)/, () => rowsOf('has_citus:bool', [{ has_citus: false }])],
   [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
   [/^select set_config\('timezone'/, () => commandTag('SELECT', 1)],
   [/^select count\(\*\) from generate_series\(length/, () => rowsOf('count:int', [{ count: 79_997 }])],

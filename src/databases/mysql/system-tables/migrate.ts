@@ -9,6 +9,7 @@ import { withTimeout } from '../../../std/async/timeout.ts'
 import { inUtf8mb4 } from '../../../connections/mysql/sessions.ts'
 import { coreOf, destroyConnection, type MysqlDriver } from '../../../connections/mysql/driver.ts'
 import { type ErrorContext, mysqlError } from '../../../connections/mysql/errors.ts'
+import { refuseLookalike } from '../../../connections/mysql/lookalikes.ts'
 import { connectOutsidePool } from '../../../connections/mysql/pool.ts'
 import { migrationMsMax, retryWhileLocked } from '../../sql/migration-lock-retry.ts'
 import { withAppSchema } from '../../sql/system-tables.ts'
@@ -83,6 +84,7 @@ function inMigrationSession(
     try {
       connection = await lifetime.untilClosed(connectOutsidePool(options.driver, options.branches.pool, options.connectTimeoutMs), close)
       connection.on('error', () => undefined)
+      refuseLookalike(coreOf(connection), context)
       await withTimeout(lifetime.untilClosed(run(connection)), migrationMsMax, throwTimeout)
     } catch (error) {
       throw mysqlError(error, context)
