@@ -49,6 +49,8 @@ export interface ColumnSchema {
   readonly defaultValue: Predicted
   /** True if the database may set the column in any write, as it does for a generated column. */
   readonly isComputed: boolean
+  /** True if only a new row can get a value for the column, as with `generated always as identity`. An update ignores the value. */
+  readonly isInsertOnly: boolean
   /**
    * True if a check constraint or another expression reads the column. The database must then receive every
    * intermediate value of the column.

@@ -130,6 +130,12 @@ export const sameType = 'operator(pg_catalog.&&)'
  */
 export const versionCheck = '/* table versions */ select (case when'
 
+/**
+ * The text that a statement casts to an integer, in order to fail, if the constraints or the generated columns of its
+ * table have changed. See `databases/postgres/methods/database-methods.ts`.
+ */
+export const definitionChanged = 'the cached table definition is outdated'
+
 const typesLine = /\nwhere \(true or exists \(select from .*\n(and)?/
 
 /**
@@ -143,6 +149,9 @@ function isTypeChange(error: unknown, statement: string | undefined): boolean {
   // If the error has a position in the SQL text, the missing type or collation is named by the statement itself, and not by a trigger.
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
+
+const isDefinitionChange = (error: unknown, statement: string | undefined): boolean =>
+  statement?.includes(definitionChanged) === true && errorMessage(error).includes(definitionChanged)
 
 /** Returns the `ctid` of the locked row that the statement was waiting for when it was aborted. */
 function lockedRowOf(error: unknown): string | undefined {
@@ -182,6 +191,8 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
   const summary = truncate(errorMessage(error).split('\n')[0] ?? '', messageCharactersMax)
   const displayedSql = statement?.replace(typesLine, (_, and) => (and === undefined ? ' ' : ' where'))
   const at = displayedSql === undefined ? '' : ` in ${JSON.stringify(truncate(displayedSql, statementCharactersMax))}`
+  const serverHint = truncate(textFieldOf(error, 'hint').split('\n')[0] ?? '', messageCharactersMax)
+  const hint = serverHint === '' ? '' : ` Hint: ${serverHint}`
   const refusingTable = tableRefusedByPolicy(error)
   const rowSecurity = refusingTable === null ? null : rowSecurityMessages(refusingTable)
   const make = (entry: ErrorCode, message: string): HeadraceError =>
@@ -198,7 +209,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
       cause: error,
     })
 
-  if (imitatesOutage(error)) return make('sql-failed', `${summary}${at}.`)
+  if (imitatesOutage(error)) return make('sql-failed', `${summary}${at}.${hint}`)
   if (isConnectionLost(error) && !hasSpecificCause(code, phase)) {
     // A missing password is a permanent error. It has no SQLSTATE, because the client aborts the login itself.
     if (summary.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))
@@ -218,7 +229,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
   }
   if (isStalePlan(error)) return make('sql-conflict', `can no longer use a prepared statement: ${summary}${at}.`)
   if (isTypeChange(error, statement)) return make('sql-conflict', `has a column whose type has changed: ${summary}${at}.`)
-  if (code === '22P02' && statement?.startsWith(versionCheck) === true)
+  if (code === '22P02' && (statement?.startsWith(versionCheck) === true || isDefinitionChange(error, statement)))
     return make('sql-conflict', 'has a table whose definition has changed.')
   switch (code) {
     case '40001':
@@ -264,7 +275,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
             'prepare-full',
             'has reached its limit of prepared transactions. Wait, or raise max_prepared_transactions and restart PostgreSQL.',
           )
-        : make('engine-unavailable', `is out of memory: ${summary}.`)
+        : make('engine-unavailable', `is out of memory: ${summary}.${hint}`)
     case '55000':
       if (phase === 'connect') return make('engine-refused', `refuses the connection: ${summary}. Set ALLOW_CONNECTIONS of the database.`)
       if (phase === 'prepare')
@@ -292,8 +303,8 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
         )
       break
   }
-  if (/^(53|58|XX|F0|57)/.test(code)) return make('engine-failed', `answered ${phaseLabels[phase]} with an error: ${summary}${at}.`)
-  return make('sql-failed', `${summary}${at}.`)
+  if (/^(53|58|XX|F0|57)/.test(code)) return make('engine-failed', `answered ${phaseLabels[phase]} with an error: ${summary}${at}.${hint}`)
+  return make('sql-failed', `${summary}${at}.${hint}`)
 }
 
 /**

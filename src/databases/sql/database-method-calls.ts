@@ -33,11 +33,8 @@ export interface SqlCall extends Template<SqlParameter> {
  * The options that an engine receives for an insert. If `returning` is set, the engine must return rows in the format
  * that `returning.ts` describes.
  */
-export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & SetsIdentity
-export type InternalUpsertOptions = UpsertOptions & Partial<ReturningOptions> & SetsIdentity
-
-/** If `setsIdentity` is true, the rows may provide a value for a PostgreSQL column that is `generated always as identity`. */
-type SetsIdentity = { readonly setsIdentity?: boolean }
+export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions>
+export type InternalUpsertOptions = UpsertOptions & Partial<ReturningOptions>
 
 export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
   | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }

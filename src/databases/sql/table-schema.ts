@@ -10,6 +10,7 @@ export interface ColumnMetadata {
   /** The column's default value as an SQL expression, or null if the column has no default. */
   readonly defaultSql: string | null
   readonly isComputed: boolean
+  readonly isInsertOnly?: boolean
 }
 
 /**
@@ -28,7 +29,7 @@ export function columnSchemasOf(
   const isRelated = mentionedIn(relations)
   const hasComputedRelation = metadata.some(({ name, isComputed }) => isComputed && isRelated(name))
   return new Map(
-    metadata.map(({ name, type, isNotNull, defaultSql, isComputed }) => {
+    metadata.map(({ name, type, isNotNull, defaultSql, isComputed, isInsertOnly = false }) => {
       const refusesNegative = isKnown(name) && nonNegative.includes(name)
       const store = (value: SqlValue): Predicted => {
         if (value === null) return isNotNull ? unknown : null
@@ -42,7 +43,8 @@ export function columnSchemasOf(
         store,
         defaultValue: constant === unknown ? unknown : store(constant),
         isComputed,
-        isChecked: isComputed || isChecked(name),
+        isInsertOnly,
+        isChecked: isComputed || isInsertOnly || isChecked(name),
         isRelated: isRelated(name) || (hasComputedRelation && isChecked(name)),
       }
       return [name, column]
@@ -50,7 +52,8 @@ export function columnSchemasOf(
   )
 }
 
-function mentionedIn(texts: readonly string[]): (column: string) => boolean {
+/** Returns a function that tells whether one of the SQL texts may refer to a column. */
+export function mentionedIn(texts: readonly string[]): (column: string) => boolean {
   const all = texts.join(' ').toLowerCase()
   const words = new Set(all.split(/[^\w$]+/))
   // An expression that contains `.*` refers to the whole row, and so uses every column.

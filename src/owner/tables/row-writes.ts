@@ -81,7 +81,8 @@ function newShape(
   const columns = names.filter((name) => !key.includes(name)).map((name) => schema.columns.get(name) as ColumnSchema)
   const added = method === 'add' ? columns : columns.filter(({ name }) => add.includes(name))
   const unchanged = [...add, ...insertOnly, ...schema.primaryKey]
-  const set = method === 'update' ? columns : method === 'upsert' ? columns.filter(({ name }) => !unchanged.includes(name)) : []
+  const settable = columns.filter(({ isInsertOnly }) => !isInsertOnly)
+  const set = method === 'update' ? settable : method === 'upsert' ? settable.filter(({ name }) => !unchanged.includes(name)) : []
   const isRelated = method === 'delete' || [...set, ...added].some((column) => column.isRelated)
   const sideEffectFallback = table.anyWriteFallback ?? (isRelated ? table.relatedWriteFallback : null)
   const isMergeable =
@@ -179,17 +180,15 @@ export function mergeWrites(earlier: Write, later: Write): Write | null {
 export function sendWrites({ table, method, added, insertOnly }: WriteShape, rows: readonly Row[]): Promise<unknown> {
   const { database, key } = table
   const { name } = table.schema
-  // If the key is an identity column, the database must accept the explicit ids that `nextId` generates.
-  const identity = { setsIdentity: key.length === 1 && table.schema.sequences?.has(key[0] as string) === true }
   switch (method) {
     case 'insert':
-      return database.insertMany(name, rows, { ...identity, onConflict: 'fail' })
+      return database.insertMany(name, rows, { onConflict: 'fail' })
     case 'update':
       return database.updateMany(name, key, rows)
     case 'add':
       return database.addMany(name, key, rows)
     case 'upsert':
-      return database.upsertMany(name, key, rows, { ...identity, add: added.map((column) => column.name), insertOnly })
+      return database.upsertMany(name, key, rows, { add: added.map((column) => column.name), insertOnly })
     case 'delete':
       return database.deleteIn(name, ...asArguments(key, rows))
   }

@@ -127,7 +127,7 @@ const select: Parser = (sql, { schema }) => {
 const insert: Parser = (sql, { schema }) => {
   const text = withoutTypeProbe(sql)
   const found =
-    /^insert into "(\w+)"(?: as t)? \(([^)]*)\) select .*?(?: on conflict \("\w+"\) do update set (.*)| on conflict do nothing)?$/.exec(
+    /^insert into "(\w+)"(?: as t)? \(([^)]*)\) overriding system value select .*?(?: on conflict \("\w+"\) do update set (.*)| on conflict do nothing)?$/.exec(
       text,
     )
   if (found === null) return null

@@ -20,10 +20,13 @@ const namesIn = (table: string, numbers: string): string =>
 
 const oidOf = (name: string): string => `to_regclass(${literal(`"${name.replace('.', '"."')}"`)})`
 
+/** The placeholder for the default of a column that is `generated always as identity`. */
+const alwaysIdentity = 'always identity'
+
 const describeQuery = (name: string): string => `select json_build_object(
   'identity', t.oid, 'version', ${versionOf('t.oid')},
   'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull,
-      'defaultSql', case when attidentity <> '' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
+      'defaultSql', case attidentity when 'a' then '${alwaysIdentity}' when 'd' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
       'isComputed', attgenerated <> '', 'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
       'isExact', coalesce((select collisdeterministic from pg_collation where oid = attcollation), true),
       'isIndexed', exists (select from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])),
@@ -85,7 +88,7 @@ export const tableCatalog: TableCatalog = {
       identity,
       version,
       columns: columnSchemasOf(
-        columns.map((column) => ({ ...column, type: valueTypeOf(column) })),
+        columns.map((column) => ({ ...column, type: valueTypeOf(column), isInsertOnly: column.defaultSql === alwaysIdentity })),
         checks,
         [...indexes, ...foreignKeys.flatMap((key) => key.columns)],
       ),
@@ -127,7 +130,10 @@ const timestampMsMax = Date.UTC(10_000, 0, 1)
  */
 const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
 
-function valueTypeOf({ type, labels, isExact, isIndexed }: TableDescription['columns'][number]): ValueType {
+type TypeFacts = Pick<TableDescription['columns'][number], 'type' | 'labels' | 'isExact' | 'isIndexed'>
+
+/** Returns the functions that predict how a column stores and compares values. `type` includes the length or the precision. */
+export function valueTypeOf({ type, labels, isExact, isIndexed }: TypeFacts): ValueType {
   if (labels.length > 0) return types.oneOf(labels)
   const [first, second] = /\((.*)\)/.exec(type)?.[1]?.split(',').map(Number) ?? []
   const lengthMax = isIndexed ? indexedLengthMax : 1_000_000

@@ -1,14 +1,31 @@
 /**
- * Caches the column types and unique keys of the app's tables. A table's metadata is read once, and is reloaded when a
- * statement shows that the table has changed.
+ * Caches the column types, unique keys and constraints of the app's tables. A table's metadata is read once, and is
+ * reloaded when a statement shows that the table has changed.
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { PostgresConnection } from '../../../connections/postgres/connection.ts'
+import type { ValueType } from '../../table-contract.ts'
+import { type ColumnConstraints, type ConstraintTexts, constraintsOf } from './column-constraints.ts'
+import { valueTypeOf } from './declared-tables.ts'
 
 export interface ColumnType {
-  /** The type name, as it is written in a cast. */
+  /**
+   * The type that values are cast to, as it is written in a cast. For a domain, this is the base type. The domain's
+   * constraints then apply when a value is stored, and not to an amount or a search value.
+   */
   readonly type: string
+  /** The column's own type, which may be a domain. */
+  readonly declaredType: string
+  /** The type modifier of the column's domain, which encodes a length or a precision. Null if the type is no domain. */
+  readonly domainModifier: number | null
+  readonly valueType: ValueType
+  /** True if the column refuses values above a declared length or number of digits. */
+  readonly hasSizeLimit: boolean
+  /** True for a timestamp column that is more precise than a millisecond. */
+  readonly keepsMicroseconds: boolean
+  readonly isNotNull: boolean
+  readonly constraints: ColumnConstraints
   /**
    * True if the column's values must be sent as a `text[]` parameter, and cast afterwards. This is needed for arrays
    * (an array of arrays is one multidimensional array), for boxes (their arrays are not comma-separated), and for
@@ -28,6 +45,8 @@ export interface ColumnType {
   readonly defaultSql: string
   /** True for a generated column, whose `defaultSql` is computed from other columns. */
   readonly isGenerated: boolean
+  /** True for a column that is `generated always as identity`. An UPDATE cannot set such a column. */
+  readonly isAlwaysIdentity: boolean
   /** True if an UPDATE may set the column to its current value, and no unique index or trigger lists the column. */
   readonly allowsNoopUpdate: boolean
 }
@@ -39,24 +58,63 @@ export interface UniqueKey {
   /** The WHERE condition of a partial index, or null if the index covers all rows. */
   readonly predicate: string | null
   readonly isPrimary: boolean
+  /** True if the key is declared WITHOUT OVERLAPS. */
+  readonly hasPeriod: boolean
 }
 
 export interface TableMetadata {
   readonly types: TableTypes
   /** The unique indexes on plain columns. Indexes on expressions are not included. */
   readonly uniqueKeys: readonly UniqueKey[]
+  /** True if a trigger or a rule runs for each updated row, or if the table is a view or a foreign table, whose checks are unknown. */
+  readonly seesEveryUpdate: boolean
+  /** The value that `definitionChecksum` had when the metadata was read. */
+  readonly checksum: string
 }
 
+const timestampOids = '1114, 1184'
+
 /**
- * Selects one row per column of a table, with the column's name and type. Every row also contains all unique keys of
- * the table. `$1` is the quoted table name.
+ * Builds a query for a number that changes with a table's checks and triggers, with the precision of its
+ * timestamps, and with its generated columns. The checks of domains count only if `hasDomains` is true.
+ */
+export function definitionChecksum(oid: string, hasDomains: boolean): string {
+  const parts = [
+    `select oid::bigint from pg_constraint where conrelid = ${oid} and contype = 'c'`,
+    `select oid::bigint from pg_trigger where tgrelid = ${oid}`,
+    `select attnum * (case when attgenerated <> '' or attidentity = 'a' then 100 when atttypid in (${timestampOids}) then atttypmod + 1 end) from pg_attribute where attrelid = ${oid}`,
+  ]
+  const ofDomains = `select oid::bigint from pg_constraint where contypid = any(array(select nullif(atttypid, 0) from pg_attribute where attrelid = ${oid}))`
+  return `select coalesce(sum(n), 0) from (${[...parts, ...(hasDomains ? [ofDomains] : [])].join(' union all ')}) as parts (n)`
+}
+
+/** A subquery for the constraints of the table `$1`, including those of its partitions. */
+const constraintsQuery = `with recursive family (oid) as (select to_regclass($1)::oid union select inhrelid from pg_inherits join family on inhparent = family.oid),
+    tables as (select array(select oid from family) as oids)
+  select json_build_object(
+    'checks', array(select pg_get_constraintdef(oid) from pg_constraint where conrelid = any(oids) and contype = 'c'
+      union select concat_ws(' ', 'policy', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) from pg_policy where polrelid = any(oids)),
+    'relations', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisunique
+      union select split_part(pg_get_constraintdef(oid), ' REFERENCES ', 1) from pg_constraint where conrelid = any(oids) and contype = 'f'),
+    'exclusions', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisexclusion),
+    'seesEveryUpdate', exists (select from pg_class where oid = any(oids) and (relhasrules or relkind = 'f'))
+      or exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal and tgtype & 16 <> 0)) from tables`
+
+/**
+ * Selects one row per column of a table, with the column's name and type. Every row also contains the unique keys and
+ * the constraints of the whole table. `$1` is the quoted table name. `t` is the column's type, and `b` is the type that
+ * remains when all domains are resolved.
  */
 const typesQuery = `
-select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory in ('A', 'C') or t.typdelim <> ',' as is_array,
+select a.attname as name, format_type(b.oid, -1) as type, format_type(t.oid, -1) as declared, format_type(b.oid, base.modifier) as sized,
+  case when t.typtype = 'd' then base.modifier end as domain_modifier, base.not_null, a.attidentity = 'a' as is_identity,
+  (select json_agg(pg_get_constraintdef(oid)) from pg_constraint where contypid = any(base.domains) and contype = 'c') as domain_checks,
+  (select json_agg(enumlabel) from pg_enum where enumtypid = b.oid) as labels,
+  b.typcategory in ('A', 'C') or b.typdelim <> ',' as is_array, c.collisdeterministic as is_deterministic,
   coalesce(c.collisdeterministic, true)
-    and a.atttypid in ('text'::regtype, 'varchar'::regtype, 'int2'::regtype, 'int4'::regtype, 'int8'::regtype) as is_exact,
+    and b.oid in ('text'::regtype, 'varchar'::regtype, 'int2'::regtype, 'int4'::regtype, 'int8'::regtype) as is_exact,
   case when c.collprovider = 'd' then '"C"' else c.collnamespace::regnamespace || '.' || quote_ident(c.collname) end as collation,
-  t.typcollation not in (a.attcollation, 100) as overrides,
+  b.typcollation not in (a.attcollation, 100) as overrides,
   coalesce(pg_get_expr(d.adbin, d.adrelid), pg_get_expr(t.typdefaultbin, 0)) as otherwise, a.attgenerated <> '' as is_generated,
   a.attgenerated = '' and a.attidentity = ''
     and has_column_privilege(a.attrelid, a.attnum, 'update') and has_column_privilege(a.attrelid, a.attnum, 'select')
@@ -64,10 +122,17 @@ select a.attname as name, format_type(a.atttypid, -1) as type, t.typcategory in 
     and not exists (select from pg_trigger where tgrelid = a.attrelid and a.attnum = any(tgattr::int2[])) as is_spare,
   (select json_agg(json_build_object(
       'columns', array(select attname from pg_attribute where attrelid = indrelid and attnum = any((indkey::int2[])[:indnkeyatts - 1])),
-      'predicate', pg_get_expr(indpred, indrelid), 'isPrimary', indisprimary) order by indexrelid)
-    from pg_index where indrelid = to_regclass($1) and indisunique and indisvalid and indexprs is null) as unique_keys
+      'predicate', pg_get_expr(indpred, indrelid), 'isPrimary', indisprimary, 'hasPeriod', indisexclusion) order by indexrelid)
+    from pg_index where indrelid = to_regclass($1) and indisunique and indisvalid and indexprs is null) as unique_keys,
+  (${constraintsQuery}) as constraints,
+  (${definitionChecksum('to_regclass($1)', true)}) as checksum
 from pg_attribute a join pg_type t on t.oid = a.atttypid left join pg_collation c on c.oid = a.attcollation
   left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum
+  cross join lateral (with recursive chain (oid, modifier, not_null, domains) as (select a.atttypid, a.atttypmod, a.attnotnull, '{}'::oid[]
+      union all select typbasetype, greatest(modifier, typtypmod), not_null or typnotnull, domains || chain.oid
+      from chain join pg_type on pg_type.oid = chain.oid where typtype = 'd')
+    select * from chain order by cardinality(domains) desc limit 1) as base
+  join pg_type b on b.oid = base.oid
 where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 
 /** The maximum number of tables in the cache. An app is expected to have fewer tables. */
@@ -97,9 +162,8 @@ export class TableMetadataCache {
     const cached = this.#tables.get(table)
     if (cached !== undefined && columns.every((column) => cached.types.has(column))) return cached
     const { rows } = await connection.query(typesQuery, [table], 'statement', deadlineMs)
-    const types = new Map(rows.map((row) => [String(row['name']), typeOf(row)]))
-    const found: TableMetadata = { types, uniqueKeys: JSON.parse(String(rows[0]?.['unique_keys'] ?? '[]')) as UniqueKey[] }
-    if (types.size > 0) {
+    const found = metadataOf(rows)
+    if (found.types.size > 0) {
       if (this.#tables.size >= tablesMax) this.#tables.clear()
       this.#tables.set(table, found)
     }
@@ -119,15 +183,44 @@ export class TableMetadataCache {
   }
 }
 
-function typeOf({ type, is_array, is_exact, collation, overrides, otherwise, is_generated, is_spare }: Row): ColumnType {
+const parsed = <T>(json: Row[string] | undefined, otherwise: T): T => (typeof json === 'string' ? (JSON.parse(json) as T) : otherwise)
+
+function metadataOf(rows: readonly Row[]): TableMetadata {
+  const { unique_keys, constraints, checksum } = rows[0] ?? {}
+  const texts = parsed<ConstraintTexts & { readonly seesEveryUpdate?: boolean }>(constraints, {})
+  const columns = rows.map(({ name, domain_checks, is_generated, otherwise }) => ({
+    name: String(name),
+    domainChecks: parsed<string[]>(domain_checks, []),
+    generatedAs: is_generated === true ? String(otherwise) : null,
+  }))
+  const constraintsOfColumn = constraintsOf(columns, texts)
+  return {
+    types: new Map(rows.map((row) => [String(row['name']), typeOf(row, constraintsOfColumn(String(row['name'])))])),
+    uniqueKeys: parsed<UniqueKey[]>(unique_keys, []),
+    seesEveryUpdate: texts.seesEveryUpdate === true,
+    checksum: String(checksum ?? 0),
+  }
+}
+
+function typeOf(row: Row, constraints: ColumnConstraints): ColumnType {
+  const { type, declared = type, sized = type, domain_modifier, labels, not_null, is_identity, is_deterministic } = row
+  const { is_array, is_exact, collation, overrides, otherwise, is_generated, is_spare } = row
   return {
     type: String(type),
+    declaredType: String(declared),
+    domainModifier: typeof domain_modifier === 'number' ? domain_modifier : null,
+    valueType: valueTypeOf({ type: String(sized), labels: parsed(labels, []), isExact: is_deterministic !== false, isIndexed: false }),
+    hasSizeLimit: /^(character|numeric|bit)\b.*\(/.test(String(sized)),
+    keepsMicroseconds: /^timestamp(\([456]\))? with/.test(String(sized)),
+    isNotNull: not_null === true,
+    constraints,
     viaText: is_array === true,
     isExact: is_exact === true,
     collation: typeof collation === 'string' ? collation : null,
     overridesCollation: overrides === true,
     defaultSql: String(otherwise ?? 'null'),
     isGenerated: is_generated === true,
+    isAlwaysIdentity: is_identity === true,
     allowsNoopUpdate: is_spare === true,
   }
 }

@@ -6,13 +6,15 @@
  * The result must be the same as if each row were written by its own statement, in order. If two rows have the same
  * key, the later row wins, and amounts to add are summed. One statement cannot change a row twice, so rows that may
  * share a key are merged first. The server does the merging, because only the server knows which keys are equal
- * (`duplicate-keys.ts`).
+ * (`duplicate-keys.ts`). If a constraint or a trigger must see the values in between, the call becomes several
+ * statements instead (`repeated-keys.ts`).
  *
  * Column types are cached, but another program may alter a column at any time. A value would then be cast to the old
  * type first, and could lose data. To prevent this, each statement contains a type guard: a WHERE condition that lists
  * the expected column types. The server checks the guard when it parses the statement, and reduces it to true before
  * planning. If a column has another type, the statement fails before it has any effect. The guard is not a WITH clause,
- * because tables with rules reject WITH.
+ * because tables with rules reject WITH. A statement that relies on other cached facts, such as the table's checks, also
+ * compares a checksum of these facts when it runs.
  *
  * RETURNING cannot refer to the input row that produced a result row. However, the server reads, writes and returns one
  * input row before it reads the next. So the WHERE condition stores each input row's position in a transaction-local
@@ -20,16 +22,20 @@
  */
 import type { Row, SqlValue, InternalSelectOptions } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
+import { isDate } from '../../../std/date.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import type { InternalInsertOptions, SqlCall, TableCall, InternalUpsertOptions } from '../../sql/database-method-calls.ts'
 import { isList, partsForArrays } from '../../sql/list-parameters.ts'
+import { microsecondsOf } from '../../sql/precise-dates.ts'
 import { assertAllReturned, positionsColumn, positionsOf } from '../../sql/returning.ts'
 import { changedColumns, nonKeyColumns, columnsOf, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
-import type { ColumnType, TableMetadata, TableTypes } from '../catalog/table-metadata.ts'
-import { outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf, quoted } from './partial-indexes.ts'
-import { inColumnCollation, type KeyGroups, groupsOf, mayHaveDuplicateKeys, collateClause } from './duplicate-keys.ts'
+import { type ColumnType, definitionChecksum, type TableMetadata, type TableTypes } from '../catalog/table-metadata.ts'
+import { mayRefuseAmounts, notUpdatedSql, updateThenUpsertSql } from './checked-amounts.ts'
+import { numberOf, oneByOne, type Runs, splitIntoRuns } from './repeated-keys.ts'
+import { bothInIndexSql, outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf, quoted } from './partial-indexes.ts'
+import { asInColumn, inColumnCollation, type KeyGroups, groupsOf, mayHaveDuplicateKeys, collateClause } from './duplicate-keys.ts'
 import { statementText } from './raw-sql.ts'
-import { sameType, typesCheck } from '../../../connections/postgres/errors.ts'
+import { definitionChanged, sameType, typesCheck } from '../../../connections/postgres/errors.ts'
 import { arrayOf, asText, toParameter } from './values.ts'
 
 export interface StatementResult {
@@ -41,10 +47,12 @@ export interface Statement {
   readonly text: string
   readonly values: readonly (string | Buffer | null)[]
   /**
-   * Additional parameter lists, for an upsert that runs row by row (`partial-indexes.ts`). The statement runs once with
-   * each list, in order, and finally with `values`.
+   * Additional parameter lists, for a call whose rows cannot share one statement (`repeated-keys.ts`). The statement
+   * runs once with each list, in order, and finally with `values`.
    */
   readonly earlierValues?: readonly Statement['values'][]
+  /** True if the statement is correct only while the table's cached constraints and generated columns are current. */
+  readonly needsChecksum?: boolean
   /** True if the statement may return rows. */
   readonly rows: boolean
   /** Converts the statement's result into the return value of the database method. */
@@ -90,6 +98,15 @@ export class DatabaseMethods {
 
   /** Builds the statement for a call. `metadata` is the cached metadata of the call's table. */
   statement(call: TableCall, metadata: TableMetadata): Statement {
+    const statement = this.#unverified(call, metadata)
+    if (statement.needsChecksum !== true && !dropsMicroseconds(call, metadata.types)) return statement
+    const hasDomains = [...metadata.types.values()].some(({ domainModifier }) => domainModifier !== null)
+    const checksum = definitionChecksum(`'${this.names.table(call.table).replaceAll("'", "''")}'::regclass`, hasDomains)
+    const isCurrent = `(1 = (select (case when (${checksum}) = ${metadata.checksum} then '1' else '${definitionChanged}' end)::int))`
+    return { ...statement, text: statement.text.replace(/^where \(true or .*$/m, (typeGuard) => `${typeGuard} and ${isCurrent}`) }
+  }
+
+  #unverified(call: TableCall, metadata: TableMetadata): Statement {
     const { types } = metadata
     const { table } = call
     switch (call.method) {
@@ -104,9 +121,9 @@ export class DatabaseMethods {
       case 'insertMany':
         return this.#insertMany(types, table, call.rows, call.options)
       case 'updateMany':
-        return this.#changeMany(types, table, call.key, call.rows, 'set')
+        return this.#changeMany(metadata, table, call.key, call.rows, 'set')
       case 'addMany':
-        return this.#changeMany(types, table, call.key, call.rows, 'add')
+        return this.#changeMany(metadata, table, call.key, call.rows, 'add')
       case 'upsertMany':
         return this.#upsertMany(metadata, table, call.key, call.rows, call.options)
     }
@@ -117,7 +134,7 @@ export class DatabaseMethods {
     const by = this.names.column(column)
     return {
       text: `select ${wanted} from ${this.names.table(table)}${this.#typeGuard(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${selectSuffix(by, options)}`,
-      values: [valuesOf(values, column)],
+      values: [valuesOf(values, column, types)],
       rows: true,
       read: readRows,
     }
@@ -129,7 +146,7 @@ export class DatabaseMethods {
     const wanted = columns === undefined ? 't.*' : columns.map((column) => `t.${this.names.column(column)}`).join(', ')
     return {
       text: `select ${wanted} from ${this.names.table(table)} as t${where}${selectSuffix(by, options)}${lock === true ? ' of t' : ''}`,
-      values: set.values,
+      values: set.valuesOf(keys),
       rows: true,
       read: readRows,
     }
@@ -137,7 +154,7 @@ export class DatabaseMethods {
 
   #deleteKeys(types: TableTypes, table: string, keys: readonly Row[]): Statement {
     const { set, where } = this.#keyCondition(types, table, keys)
-    return { text: `delete from ${this.names.table(table)} as t${where}`, values: set.values, rows: false, read: readCount }
+    return { text: `delete from ${this.names.table(table)} as t${where}`, values: set.valuesOf(keys), rows: false, read: readCount }
   }
 
   /** Builds the WHERE clause that matches the rows of table `t` with one of the given keys. Also returns the list of key columns. */
@@ -153,108 +170,178 @@ export class DatabaseMethods {
     return { set, by: by.join(', '), where: `${this.#typeGuard(types, table, set.columns, set.columns)}and ${condition}` }
   }
 
-  #insertMany(
-    types: TableTypes,
-    table: string,
-    rows: readonly Row[],
-    { onConflict, returning, setsIdentity }: InternalInsertOptions,
-  ): Statement {
-    const set = this.#toRowSet(types, table, rows)
+  #insertMany(types: TableTypes, table: string, rows: readonly Row[], { onConflict, returning }: InternalInsertOptions): Statement {
+    const { columns, needsChecksum } = this.#writtenColumns(types, table, rows, [], ({ isGenerated }) => isGenerated)
+    const set = this.#toRowSet(types, table, rows, columns)
     const conflict = onConflict === 'ignore' ? 'on conflict do nothing' : ''
     const source = returning === undefined ? set.source : withPositions(set)
-    const head = `insert into ${this.names.table(table)} (${set.list}) ${identityClause(setsIdentity)}${set.select(source)}${this.#typeGuard(types, table, set.columns)}`
-    if (returning === undefined) return { text: `${head}${conflict}`, values: set.values, rows: false, read: readCount }
+    const head = `insert into ${this.names.table(table)} (${set.list}) ${ownIds} ${set.select(source)}${this.#typeGuard(types, table, set.columns)}`
+    const values = set.valuesOf(rows)
+    if (returning === undefined) return { text: `${head}${conflict}`, values, needsChecksum, rows: false, read: readCount }
     const read = onConflict === 'ignore' ? readRows : readAllReturned(rows, table)
-    return { text: this.#returning(head, conflict, source, returning), values: set.values, rows: true, read }
+    return { text: this.#returning(head, conflict, source, returning), values, needsChecksum, rows: true, read }
   }
 
-  #changeMany(types: TableTypes, table: string, key: readonly string[], rows: readonly Row[], mode: 'set' | 'add'): Statement {
-    const set = this.#toRowSet(types, table, rows)
-    const others = nonKeyColumns(key, set.columns, this.#name)
+  #changeMany(metadata: TableMetadata, table: string, key: readonly string[], rows: readonly Row[], mode: 'set' | 'add'): Statement {
+    const { types } = metadata
+    const isIgnored = ({ isGenerated, isAlwaysIdentity }: ColumnType): boolean => mode === 'set' && (isGenerated || isAlwaysIdentity)
+    const { columns, needsChecksum } = this.#writtenColumns(types, table, rows, key, isIgnored)
+    const others = nonKeyColumns(key, columns, this.#name)
     if (others.length === 0) return { text: 'select 1 where false', values: [], rows: false, read: () => 0 }
+    const added = mode === 'add' ? others : []
+    const mayCollide = mayHaveDuplicateKeys(key, rows, types)
+    // The order of the rows within one UPDATE is undefined, but a row may take the period that an earlier row gives up.
+    const split = others.some((column) => types.get(column)?.constraints.isExclusive)
+      ? oneByOne(rows)
+      : mayCollide
+        ? splitIntoRuns(metadata, rows, { key, changed: others, added, mayInsert: false })
+        : { runs: [rows], mergesRows: false }
+    const set = this.#toRowSet(types, table, rows, columns, split.runs.length === rows.length)
+    const parameters = { ...parametersOf(set, split), needsChecksum: needsChecksum || split.mergesRows }
     const target = this.names.table(table)
     const match = key
       .map((column) => `t.${this.names.column(column)} = ${set.value(column)}${collateClause(this.#columnType(types, table, column))}`)
       .join(' and ')
     const where = `${this.#typeGuard(types, table, set.columns, key)}and ${match}`
-    const assignments = others.map((column) => {
-      const name = this.names.column(column)
-      return mode === 'add' ? `${name} = t.${name} + ${set.value(column)}` : `${name} = ${set.value(column)}`
-    })
-    const update = `update ${target} as t set ${assignments.join(', ')}`
-    if (!mayHaveDuplicateKeys(key, rows, types)) {
+    const update = `update ${target} as t set ${this.#assignments(others, added, set.value).join(', ')}`
+    if (!mayCollide || set.source === null) {
       const from = set.source === null ? '' : ` from ${set.source}`
-      return { text: `${update}${from}${where}`, values: set.values, rows: false, read: readCount }
+      return { text: `${update}${from}${where}`, ...parameters, rows: false, read: readCount }
     }
     const groups = groupsOf({ table: target, key, rows, types, aliasOf: set.aliasOf }, 'found')
-    const selectList = mergedSelectList(set, groups, others, mode === 'add' ? others : [])
+    const selectList = mergedSelectList(set, groups, others, added)
     return {
       text: `with s as (select ${selectList}, count(*) as times from ${set.numbered} group by ${groups.groupBy}), changed as (${update} from s${where} returning s.times) select coalesce(sum(times), 0)::bigint as changed from changed`,
-      values: set.values,
+      ...parameters,
       rows: true,
-      read: ({ rows: [row] }) => Number(row?.['changed'] ?? 0),
+      read: (result) => result.rows.reduce((sum, row) => sum + Number(row['changed']), 0),
     }
   }
 
   #upsertMany(
-    { types, uniqueKeys }: TableMetadata,
+    metadata: TableMetadata,
     table: string,
     key: readonly string[],
     rows: readonly Row[],
     options: InternalUpsertOptions,
   ): Statement {
-    const { add = [], returning, setsIdentity } = options
-    let set = this.#toRowSet(types, table, rows)
+    const { types, uniqueKeys } = metadata
+    const { add = [], returning } = options
+    const { given, columns, needsChecksum } = this.#writtenColumns(
+      types,
+      table,
+      rows,
+      key,
+      ({ isGenerated }, column) => isGenerated && !add.includes(column),
+    )
     const target = this.names.table(table)
     const isPrimary = (column: string): boolean => uniqueKeys.some((each) => each.isPrimary && each.columns.includes(column))
-    const changed = changedColumns(key, nonKeyColumns(key, set.columns, this.#name), options, isPrimary)
-    const changes = changed.map((column) => {
-      const name = this.names.column(column)
-      return add.includes(column) ? `${name} = t.${name} + excluded.${name}` : `${name} = excluded.${name}`
-    })
-    const isKnown = uniqueKeys.some((each) => isOnColumns(each, key))
+    const settable = changedColumns(key, nonKeyColumns(key, given, this.#name), options, isPrimary).filter((each) => columns.includes(each))
+    const changed = settable.filter((column) => add.includes(column) || types.get(column)?.isAlwaysIdentity !== true)
+    const added = changed.filter((column) => add.includes(column))
+    const changes = this.#assignments(changed, added, (column) => `excluded.${this.names.column(column)}`)
+    const indexes = uniqueKeys.filter((each) => isOnColumns(each, key))
+    const isKnown = indexes.length > 0
+    if (isKnown && indexes.every(({ hasPeriod }) => hasPeriod)) throw this.#periodKeyError(table, key)
     // DO NOTHING does not return the conflicting row, so set a column to its current value instead. Prefer a column that is in no
     // unique key, because updating a key column would block inserts of child rows.
     const onlyReturns = returning !== undefined && changes.length === 0
     const noopColumn = onlyReturns && isKnown ? [...types].find(([, { allowsNoopUpdate }]) => allowsNoopUpdate)?.[0] : undefined
     if (onlyReturns) changes.push(`${quoted(noopColumn ?? key[0] ?? '')} = t.${quoted(noopColumn ?? key[0] ?? '')}`)
     const predicates = predicatesOf(uniqueKeys, key)
+    const [predicate] = predicates
+    const updatesFirst = isKnown && predicates.length <= 1 && mayRefuseAmounts(types, rows, added)
+
     const mayCollide = changes.length > 0 && mayHaveDuplicateKeys(key, rows, types)
-    const runsRowByRow = mayCollide && mustRunRowByRow(types, predicates, add)
-    const mergesDuplicates = mayCollide && !runsRowByRow
-    if (runsRowByRow) set = this.#toRowSet(types, table, rows.slice(-1))
-    let source = returning === undefined ? set.source : withPositions(set)
+    let split: Runs = { runs: [rows], mergesRows: false }
+    if (mayCollide && mustRunRowByRow(types, predicates, add)) split = oneByOne(rows)
+    else if (mayCollide && !onlyReturns) split = splitIntoRuns(metadata, rows, { key, changed, added, mayInsert: true })
+    // The results of several statements can be matched to their input rows only if each statement has one row.
+    if (split.runs.length > 1 && returning !== undefined) split = oneByOne(rows)
+    const set = this.#toRowSet(types, table, rows, columns, split.runs.length === rows.length)
+    const mergesDuplicates = mayCollide && set.source !== null
+
+    const needsPositions = returning !== undefined || updatesFirst
+    let source = needsPositions ? withPositions(set) : set.source
     if (mergesDuplicates) {
       const input = { table: target, key, rows, types, aliasOf: set.aliasOf }
       const groups = groupsOf(input, 'stored')
       const selectList = mergedSelectList(set, groups, changed, add)
-      const from = `from ${set.numbered} group by ${groups.groupBy}${predicates[0] === undefined ? '' : `, ${outsideIndexSql(input, set.columns, predicates[0])}`}`
+      const from = `from ${set.numbered} group by ${groups.groupBy}${predicate === undefined ? '' : `, ${outsideIndexSql(input, set.columns, predicate)}`}`
       // OFFSET forces the planner to sort the input rows first. Otherwise it could evaluate the outer condition, which records
       // each row's position for RETURNING, before the sort.
-      source =
-        returning === undefined
-          ? `(select ${selectList} ${from}) as s`
-          : `(select ${selectList}, string_agg(nth::text, ',') as places ${from} order by min(nth) offset 0) as s`
+      source = needsPositions
+        ? `(select ${selectList}, string_agg(nth::text, ',') as places ${from} order by min(nth) offset 0) as s`
+        : `(select ${selectList} ${from}) as s`
     }
-    const head = `insert into ${target} as t (${set.list}) ${identityClause(setsIdentity)}${set.select(source)}${this.#typeGuard(types, table, set.columns, key)}`
+    const typeGuard = this.#typeGuard(types, table, set.columns, key)
+    const head = `insert into ${target} as t (${set.list}) ${ownIds} ${set.select(source)}${typeGuard}`
     const index = `(${this.names.columns(key)})${predicates.length === 0 ? '' : ` where ${predicates.join(' and ')}`}`
     const conflict = `on conflict ${index} do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
-    const statement: Statement = {
-      text:
-        returning === undefined
-          ? `${head}${conflict}`
-          : this.#returning(head, conflict, source, returning, runsRowByRow ? identityOf(uniqueKeys) : '1'),
-      values: set.values,
-      rows: returning !== undefined,
+    const position = split.runs.length > 1 && returning !== undefined ? identityOf(uniqueKeys, key) : '1'
+    let text = returning === undefined ? `${head}${conflict}` : this.#returning(head, conflict, source, returning, position)
+    if (updatesFirst) {
+      const input = { table: target, key, rows, types, aliasOf: set.value }
+      const conditions = key.map(
+        (column) => `t.${this.names.column(column)} = ${asInColumn(input, column, this.#columnType(types, table, column), 'stored')}`,
+      )
+      if (predicate !== undefined) conditions.push(bothInIndexSql(input, set.columns, predicate))
+      const returned = [
+        ...(returning ?? []).map((column) => `t.${this.names.column(column)}`),
+        source === null ? position : 's.places::text',
+      ]
+      text = updateThenUpsertSql(
+        `update ${target} as t set ${this.#assignments(changed, added, set.value).join(', ')}${source === null ? '' : ` from ${source}`}${typeGuard}and ${conditions.join(' and ')} returning ${returned.join(', ')} as ${positionsColumn}`,
+        this.#returning(`${head}and ${notUpdatedSql(source)} `, conflict, source, returning ?? [], position),
+      )
+    }
+    // A check that was added after the metadata was cached must not be applied to a negative amount either.
+    const subtracts = added.some((column) => rows.some((row) => numberOf(row[column]) < 0))
+    return {
+      text,
+      ...parametersOf(set, split),
+      needsChecksum: needsChecksum || changed.length < settable.length || split.mergesRows || subtracts,
+      rows: needsPositions,
       read:
         returning === undefined
           ? ({ rowCount }) => (mergesDuplicates && (rowCount ?? 0) > 0 ? rows.length : (rowCount ?? 0))
           : readAllReturned(rows, table),
       mapError: (error) => (isKnown ? this.#tableChangedError(table, noopColumn, error) : null),
     }
-    if (!runsRowByRow) return statement
-    const { columns } = set
-    return { ...statement, earlierValues: rows.slice(0, -1).map((row) => columns.map((column) => asText(row[column], column))) }
+  }
+
+  /**
+   * Returns the columns of the rows (`given`), and those that are written (`columns`). A row that was read can be
+   * written back, because the columns that only the server may set are left out. If only the key would remain, no
+   * column is left out, and the server reports the mistake.
+   */
+  #writtenColumns(
+    types: TableTypes,
+    table: string,
+    rows: readonly Row[],
+    key: readonly string[],
+    isIgnored: (type: ColumnType, column: string) => boolean,
+  ): { given: readonly string[]; columns: readonly string[]; needsChecksum: boolean } {
+    const given = columnsOf(rows, table, this.#name)
+    const remaining = given.filter((column) => !isIgnored(this.#columnType(types, table, column), column) || key.includes(column))
+    const columns = remaining.length > key.length ? remaining : given
+    return { given, columns, needsChecksum: columns.length < given.length }
+  }
+
+  /** Builds the assignments of an UPDATE of table `t`. `sqlFor` returns the SQL for a column's new value or amount. */
+  #assignments(changed: readonly string[], added: readonly string[], sqlFor: (column: string) => string): string[] {
+    return changed.map((column) => {
+      const name = this.names.column(column)
+      return added.includes(column) ? `${name} = t.${name} + ${sqlFor(column)}` : `${name} = ${sqlFor(column)}`
+    })
+  }
+
+  #periodKeyError(table: string, key: readonly string[]): HeadraceError {
+    return new HeadraceError(
+      'sql-failed',
+      `PostgreSQL '${this.#name}' cannot upsert into '${table}' by (${key.join(', ')}), because this key is declared WITHOUT OVERLAPS. Read the row first, and then update or insert it.`,
+      { details: { database: this.#name, table } },
+    )
   }
 
   /**
@@ -287,7 +374,7 @@ export class DatabaseMethods {
   #deleteIn(types: TableTypes, table: string, column: string, values: readonly SqlValue[]): Statement {
     return {
       text: `delete from ${this.names.table(table)}${this.#typeGuard(types, table, [column])}and ${this.names.column(column)} ${this.#isOneOf(types, table, column, values)}`,
-      values: [valuesOf(values, column)],
+      values: [valuesOf(values, column, types)],
       rows: false,
       read: readCount,
     }
@@ -302,7 +389,7 @@ export class DatabaseMethods {
     // operators would accept an int in place of a bigint, or a date in place of a timestamp. So would the `&&` operator of the
     // intarray extension.
     const same = columns.map(
-      (column) => `array[${this.names.column(column)}] ${sameType} null::${this.#columnType(types, table, column).type}[]`,
+      (column) => `array[${this.names.column(column)}] ${sameType} null::${this.#columnType(types, table, column).declaredType}[]`,
     )
     // Also check that the key columns still have their cached collations, because strings that were treated as distinct keys may
     // be equal in a new collation. The check is an ORDER BY expression that combines each column with its cached collation. If
@@ -315,13 +402,18 @@ export class DatabaseMethods {
     return `\n${typesCheck} ${this.names.table(table)} where ${same.join(' and ')}${order}))\n`
   }
 
-  #toRowSet(types: TableTypes, table: string, rows: readonly Row[]): RowSet {
-    const columns = columnsOf(rows, table, this.#name)
+  /** `isSingleRow` is true if each execution of the statement gets one row. */
+  #toRowSet(
+    types: TableTypes,
+    table: string,
+    rows: readonly Row[],
+    columns: readonly string[] = columnsOf(rows, table, this.#name),
+    isSingleRow = rows.length === 1,
+  ): RowSet {
     const columnTypes = columns.map((column) => this.#columnType(types, table, column))
     const positions = new Map(columns.map((column, index) => [column, index]))
     const indexOf = (column: string): number => positions.get(column) ?? -1
     const aliasOf = (column: string): string => `c${indexOf(column)}`
-    const isSingleRow = rows.length === 1
     const value = (column: string): string => {
       const type = columnTypes[indexOf(column)]
       if (isSingleRow) return `$${indexOf(column) + 1}::${type?.type}`
@@ -334,12 +426,15 @@ export class DatabaseMethods {
       list: this.names.columns(columns),
       source: isSingleRow ? null : `unnest(${arrays}) as s (${names})`,
       numbered: `unnest(${arrays}) with ordinality as u (${names}, nth)`,
-      values: columns.map((column) =>
-        valuesOf(
-          rows.map((row) => row[column]),
-          column,
+      valuesOf: (run) =>
+        columns.map((column) =>
+          valuesOf(
+            run.map((row) => row[column]),
+            column,
+            types,
+            isSingleRow,
+          ),
         ),
-      ),
       aliasOf,
       value,
       select: (source) => `select ${columns.map(value).join(', ')}${source === null ? '' : ` from ${source}`}`,
@@ -382,7 +477,8 @@ interface RowSet {
   /** The FROM item that expands the input rows. Null if there is only one row, whose values are passed as plain parameters. */
   readonly source: string | null
   readonly numbered: string
-  readonly values: readonly (string | null)[]
+  /** Returns the parameters for one execution of the statement. */
+  valuesOf(run: readonly Row[]): readonly (string | null)[]
   aliasOf(column: string): string
   /** Returns the SQL expression for a column of the input rows, with the type that the column has in the table. */
   value(column: string): string
@@ -411,11 +507,35 @@ function mergedSelectList(set: RowSet, { keys }: KeyGroups, changed: readonly st
 }
 
 /** Encodes the values of one column as a parameter: an array for several rows, or a plain value for a single row. */
-function valuesOf(values: readonly (SqlValue | undefined)[], column: string): string | null {
-  return values.length === 1 ? asText(values[0], column) : arrayOf(values, column)
+function valuesOf(
+  values: readonly (SqlValue | undefined)[],
+  column: string,
+  types: TableTypes,
+  isSingle = values.length === 1,
+): string | null {
+  // Any other column would round the microseconds when it stores them, and a search for the same date would then find nothing.
+  const keepsMicroseconds = types.get(column)?.keepsMicroseconds === true
+  return isSingle ? asText(values[0], column, keepsMicroseconds) : arrayOf(values, column, keepsMicroseconds)
 }
 
-const identityClause = (setsIdentity = false): string => (setsIdentity ? 'overriding system value ' : '')
+/** Returns true if the call sends a date without its microseconds, because of the cached precision of a timestamp column. */
+function dropsMicroseconds(call: TableCall, types: TableTypes): boolean {
+  const isCoarse = (column: string): boolean =>
+    types.get(column)?.keepsMicroseconds === false && types.get(column)?.type.startsWith('timestamp') === true
+  const isPrecise = (value: SqlValue | undefined): boolean => isDate(value) && microsecondsOf(value) > 0
+  if ('values' in call) return isCoarse(call.column) && call.values.some(isPrecise)
+  return Object.keys(call.rows[0] ?? {}).some((column) => isCoarse(column) && call.rows.some((row) => isPrecise(row[column])))
+}
+
+/** Returns the parameter lists with which a statement runs, one for each run of rows. */
+function parametersOf(set: RowSet, { runs }: Runs): Pick<Statement, 'values' | 'earlierValues'> {
+  const lists = runs.map(set.valuesOf)
+  const values = lists.pop() ?? []
+  return lists.length === 0 ? { values } : { values, earlierValues: lists }
+}
+
+/** Lets rows bring their own ids, such as reserved ones, even if the column is `generated always as identity`. */
+const ownIds = 'overriding system value'
 
 /**
  * Builds the ORDER BY, LIMIT and locking clauses of a SELECT. Rows are locked in key order, so that two transactions do

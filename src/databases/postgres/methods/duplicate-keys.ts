@@ -94,10 +94,12 @@ export function inColumnCollation(value: string, table: string, column: string, 
   return columnType.collation === null || columnType.isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
 }
 
-function asInColumn({ table, aliasOf }: InputRows, column: string, columnType: ColumnType, use: 'found' | 'stored'): string {
+/** Returns an SQL expression for an input row's value, as the column would compare it ('found') or store it ('stored'). */
+export function asInColumn({ table, aliasOf }: InputRows, column: string, columnType: ColumnType, use: 'found' | 'stored'): string {
   const value = columnType.viaText ? `${aliasOf(column)}::${columnType.type}` : aliasOf(column)
   const round = roundingFunctions.get(columnType.type)
   if (use === 'found' || round === undefined) return inColumnCollation(value, table, column, columnType)
+  if (columnType.domainModifier !== null) return `pg_catalog.${round}(${value}, ${columnType.domainModifier})`
   return `pg_catalog.${round}(${value}, (select atttypmod from pg_attribute where attrelid = '${table}'::regclass and attname = '${column}'))`
 }
 

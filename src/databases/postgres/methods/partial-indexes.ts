@@ -45,19 +45,22 @@ export function mustRunRowByRow(types: TableTypes, predicates: readonly string[]
 }
 
 /**
- * Returns an SQL expression that uniquely identifies a row of table `t` as text. The expression is NULL if the table
- * has no primary key.
+ * Returns an SQL expression that uniquely identifies a row of table `t` as text. The expression is NULL if no unique
+ * index identifies the row.
  */
-export function identityOf(uniqueKeys: readonly UniqueKey[]): string {
-  const columns = uniqueKeys.find(({ isPrimary }) => isPrimary)?.columns
-  return columns === undefined ? 'null' : `row(${columns.map((column) => `t.${quoted(column)}`).join(', ')})::text`
+export function identityOf(uniqueKeys: readonly UniqueKey[], key: readonly string[]): string {
+  const identifying =
+    uniqueKeys.find(({ isPrimary }) => isPrimary) ?? uniqueKeys.find((each) => each.predicate === null && isOnColumns(each, key))
+  if (identifying === undefined) return 'null'
+  const row = `row(${identifying.columns.map((column) => `t.${quoted(column)}`).join(', ')})`
+  return `case when ${row} is not null then ${row}::text end`
 }
 
 /**
  * Merges the results of single-row upserts into one result, in the format of a bulk write. In that format, each written
  * row has an extra column, which lists the numbers of the input rows that wrote it. A single-row upsert returns the
  * row's primary key in that column instead (see `identityOf`). This function replaces each primary key with the input
- * row numbers.
+ * row numbers. For statements without that column, the rows are concatenated. The row counts are added up.
  */
 export function mergeRowResults(results: readonly Result[]): Result {
   const written = new Map<unknown, Row>()
@@ -78,6 +81,11 @@ export function mergeRowResults(results: readonly Result[]): Result {
  */
 export function outsideIndexSql(input: InputRows, columns: readonly string[], predicate: string): string {
   return `case when (select ${predicate} is not true from ${rowToInsert(input, columns, predicate)}) then nth end`
+}
+
+/** Returns a condition that holds if both the stored row `t` and the input row are covered by a partial unique index. */
+export function bothInIndexSql(input: InputRows, columns: readonly string[], predicate: string): string {
+  return `(select ${predicate} from (select t.*) as stored) and (select ${predicate} from ${rowToInsert(input, columns, predicate)})`
 }
 
 /**

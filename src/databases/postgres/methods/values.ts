@@ -2,13 +2,16 @@
  * Converts values to and from PostgreSQL's text format. The format depends on the settings in
  * `databases/postgres/session-settings.ts`.
  *
- * Integers beyond 2^53 are returned as bigint, binary data as Uint8Array, and timestamps as Date. A `timestamp` without
- * a time zone is both written and read as UTC. Values of type numeric, dates without a time, JSON and all types without
- * a parser are returned as the text that PostgreSQL prints, so no information is lost.
+ * Integers beyond 2^53 are returned as bigint, binary data as Uint8Array, and timestamps as a Date that keeps its
+ * microseconds (`sql/precise-dates.ts`). A `timestamp` without a time zone is both written and read as UTC.
+ *
+ * Values of type numeric, dates without a time, JSON and all types without a parser are returned as the text that
+ * PostgreSQL prints, so no information is lost.
  */
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
+import { preciseIsoText, withMicroseconds } from '../../sql/precise-dates.ts'
 import { valueRefusedError } from '../../sql/validate-sql-input.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 
@@ -49,7 +52,7 @@ function parseBytea(value: string): Uint8Array {
  */
 function parseTimestamp(value: string, raw: string): SqlValue {
   const date = new Date(value.replace(' ', 'T').replace(/([+-]\d\d)$/, '$1:00'))
-  return Number.isNaN(date.getTime()) ? raw : date
+  return Number.isNaN(date.getTime()) ? raw : withMicroseconds(date, raw)
 }
 
 /** Converts a value into a parameter for the `pg` client. Throws for values that the client would silently convert into something else. */
@@ -58,8 +61,8 @@ export function toParameter(value: SqlValue | undefined, column: string): string
   return asText(value, column)
 }
 
-/** Converts a value to PostgreSQL's text format. */
-export function asText(value: SqlValue | undefined, column: string): string | null {
+/** Converts a value to PostgreSQL's text format. If `keepsMicroseconds` is false, a date is written with milliseconds only. */
+export function asText(value: SqlValue | undefined, column: string, keepsMicroseconds = true): string | null {
   switch (typeof value) {
     case 'string':
       if (!isStorable(value))
@@ -73,7 +76,7 @@ export function asText(value: SqlValue | undefined, column: string): string | nu
       return String(value)
     default:
       if (value === null) return null
-      if (isDate(value) && !Number.isNaN(value.getTime())) return timestampText(value)
+      if (isDate(value) && !Number.isNaN(value.getTime())) return timestampText(value, keepsMicroseconds)
       if (value instanceof Uint8Array) return `\\x${Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString('hex')}`
       throw valueRefusedError(value, column)
   }
@@ -91,10 +94,10 @@ const quoted = (value: string): string =>
   controlCharacter.test(value) ? `"${value.replace(escapedCharacters, '\\$&')}"` : JSON.stringify(value)
 
 /** Encodes values as a PostgreSQL array literal. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
-export function arrayOf(values: Iterable<SqlValue | undefined>, column: string): string {
+export function arrayOf(values: Iterable<SqlValue | undefined>, column: string, keepsMicroseconds = true): string {
   let list = ''
   for (const value of values) {
-    const valueText = asText(value, column)
+    const valueText = asText(value, column, keepsMicroseconds)
     const item = valueText === null ? 'NULL' : typeof value === 'number' || typeof value === 'bigint' ? valueText : quoted(valueText)
     list += list === '' ? item : `,${item}`
   }
@@ -112,8 +115,8 @@ export function literal(value: string): string {
 }
 
 /** Formats a date as a PostgreSQL timestamp. Unlike ISO 8601, PostgreSQL accepts no plus or minus before the year, and has no year 0. */
-function timestampText(date: Date): string {
-  const [year, text] = [date.getUTCFullYear(), date.toISOString()]
+function timestampText(date: Date, keepsMicroseconds: boolean): string {
+  const [year, text] = [date.getUTCFullYear(), keepsMicroseconds ? preciseIsoText(date) : date.toISOString()]
   if (year >= 1 && year <= 9_999) return text
   const rest = text.slice(text.indexOf('-', 1))
   return year > 0 ? `${year}${rest}` : `${String(1 - year).padStart(4, '0')}${rest} BC`

@@ -53,7 +53,7 @@ export const tableCatalog: TableCatalog = {
       }
     })
     const checks = [
-      ...definitions.flatMap(({ full }) => /\b(?:check|as)\s*\(.*/is.exec(full) ?? []),
+      ...expressionsIn(create),
       ...sqlOf('index')
         .map(indexBodies)
         .filter((body) => /\(.*\(|\bwhere\b/is.test(body)),
@@ -133,6 +133,10 @@ function definitionsIn(create: string): Definition[] {
   }
   return definitions
 }
+
+/** Returns the text of the checks and generated columns in a CREATE TABLE statement. */
+export const expressionsIn = (create: string): string[] =>
+  definitionsIn(create).flatMap(({ full }) => /\b(?:check|as)\s*\(.*/is.exec(full) ?? [])
 
 const collationIn = (definition: string): string => /.*\bcollate\b\W*(\w+)/is.exec(definition)?.[1]?.toLowerCase() ?? 'binary'
 

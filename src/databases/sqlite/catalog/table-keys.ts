@@ -3,9 +3,12 @@
  *
  * An upsert needs the primary key, because it must not change those columns. It also needs the partial unique indexes,
  * because SQLite accepts such an index as a conflict target only if the statement repeats the index's predicate. The
- * `returning` option needs the columns that identify a row, so that it can read the row again.
+ * `returning` option needs the columns that identify a row, so that it can read the row again. The checks and the
+ * generated columns determine which values a write may propose.
  */
 import type { Row } from '../../contract.ts'
+import { mentionedIn } from '../../sql/table-schema.ts'
+import { expressionsIn } from './declared-tables.ts'
 
 /** A unique index of a table. Column names are in lower case. */
 interface UniqueKey {
@@ -20,11 +23,18 @@ export interface TableKeyInfo {
   /** The quoted names of the columns that identify a row. Empty for a view. */
   readonly identity: readonly string[]
   readonly hasTriggers: boolean
+  /** The generated columns, in lower case. */
+  readonly generated: readonly string[]
+  /** The SQL of each column's default value, by the column's name in lower case. Does not include generated columns. */
+  readonly defaults: ReadonlyMap<string, string>
+  /** Returns true if a check may read the column, directly or through a generated column. */
+  isChecked(column: string): boolean
   /** The SQLite file's `schema_version` at the time when the table's keys were read. */
   readonly version: unknown
 }
 
-const primaryQuery = 'select lower(name) as name from pragma_table_info(?) where pk > 0'
+const columnsQuery = 'select lower(name) as name, pk, hidden, dflt_value from pragma_table_xinfo(?)'
+const createQuery = "select sql from sqlite_master where type = 'table' and name = ? collate nocase"
 const uniqueQuery = `select (select json_group_array(lower(name)) from pragma_index_info(list.name)) as names,
   (select sql from sqlite_master where list.partial and type = 'index' and name = list.name) as text
 from pragma_index_list(?) as list where list."unique"`
@@ -53,7 +63,9 @@ export class TableKeys {
     const cached = this.#cache.get(table)
     const version = this.#query('pragma schema_version', [])[0]?.['schema_version']
     if (cached !== undefined && cached.version === version) return cached
-    const primary = this.#query(primaryQuery, [table]).map(({ name }) => String(name))
+    const columns = this.#query(columnsQuery, [table])
+    const primary = columns.filter(({ pk }) => pk !== 0).map(({ name }) => String(name))
+    const create = String(this.#query(createQuery, [table])[0]?.['sql'])
     const keys: TableKeyInfo = {
       primary,
       unique: this.#query(uniqueQuery, [table]).map(({ names, text }) => ({
@@ -62,6 +74,10 @@ export class TableKeys {
       })),
       identity: this.#query(rowidQuery, [table]).length > 0 ? ['_rowid_'] : primary.map((name) => `"${name.replaceAll('"', '""')}"`),
       hasTriggers: this.#query(triggersQuery, [table]).length > 0,
+      // In `hidden`, 2 and 3 stand for the two kinds of generated columns.
+      generated: columns.filter(({ hidden }) => Number(hidden) >= 2).map(({ name }) => String(name)),
+      defaults: new Map(columns.filter(({ hidden }) => hidden === 0).map(({ name, dflt_value }) => [String(name), String(dflt_value)])),
+      isChecked: mentionedIn(/\bcheck\b/i.test(create) ? expressionsIn(create) : []),
       version,
     }
     if (this.#cache.size >= tablesMax) this.#cache.clear()
@@ -79,6 +95,9 @@ export function predicatesOf({ primary, unique }: TableKeyInfo, key: readonly st
   const predicates = unique.filter(({ columns }) => areSame(columns, key)).map(({ predicate }) => predicate)
   return predicates.every((each) => each !== null) ? predicates : []
 }
+
+export const isUniqueKey = ({ primary, unique }: TableKeyInfo, key: readonly string[]): boolean =>
+  areSame(primary, key) || unique.some(({ columns }) => areSame(columns, key))
 
 const areSame = (columns: readonly string[], key: readonly string[]): boolean =>
   columns.length === key.length && key.every((column) => columns.includes(column.toLowerCase()))

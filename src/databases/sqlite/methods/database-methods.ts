@@ -17,6 +17,7 @@ import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructur
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
+import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/database-method-calls.ts'
@@ -34,8 +35,9 @@ import {
 import { allRows, type BindValue, isTooLarge, semicolons } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
-import { type PackedRows, packRows } from './flattened-row-values.ts'
-import { predicatesOf, TableKeys } from '../catalog/table-keys.ts'
+import { type PackedRows, packRows, withoutColumns } from './flattened-row-values.ts'
+import { type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
+import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
 
 /** A call of a database method, with its row arguments in the form of `PackedRows`. */
 export type PackedCall = MethodCall<PackedRows>
@@ -50,6 +52,8 @@ const parametersMax = 4_096
 const refusedStatement =
   /^(?:\s|--[^\n]*\n|\/\*[\s\S]*?\*\/|;)*(begin|commit|end|rollback|savepoint|release|attach|detach|pragma|vacuum|create|alter|drop|reindex|analyze)\b/i
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
+
+const generatedColumnRefused = /cannot (?:INSERT into|UPDATE) generated column/
 
 const listExpansion: ListExpansionOptions = { pads: true }
 
@@ -94,9 +98,13 @@ export class DatabaseMethods {
       case 'selectKeys':
         return this.#selectEach(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows), call.options)
       case 'insertMany':
-        return this.#insertMany(call.table, this.#legacyKeys.forInsert(call.table, call.rows), call.options)
+        return this.#ignoringGenerated(call.table, call.rows, [], (rows) =>
+          this.#insertMany(call.table, this.#legacyKeys.forInsert(call.table, rows), call.options),
+        )
       case 'updateMany':
-        return this.#changeMany(call.table, call.key, call.rows, (column) => `${column} = ?`)
+        return this.#ignoringGenerated(call.table, call.rows, call.key, (rows) =>
+          this.#changeMany(call.table, call.key, rows, (column) => `${column} = ?`),
+        )
       case 'addMany':
         return this.#changeMany(call.table, call.key, call.rows, (column) => `${column} = ${column} + ?`)
       case 'upsertMany':
@@ -105,6 +113,20 @@ export class DatabaseMethods {
         return this.#delete(call.table, this.#keysIn(call.table, call.column, call.values))
       case 'deleteKeys':
         return this.#delete(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows))
+    }
+  }
+
+  /**
+   * Runs a write, and repeats it without the generated columns if SQLite refuses one of them. A row that was read can
+   * therefore be written back. SQLite refuses such a statement when it is prepared, before any row has been written.
+   */
+  #ignoringGenerated<T>(table: string, rows: PackedRows, key: readonly string[], write: (rows: PackedRows) => T): T {
+    try {
+      return write(rows)
+    } catch (error) {
+      const remaining = generatedColumnRefused.test(errorMessage(error)) ? withoutGenerated(this.#keys.get(table), rows, key) : rows
+      if (remaining === rows) throw error
+      return write(remaining)
     }
   }
 
@@ -212,14 +234,18 @@ export class DatabaseMethods {
    * Upserts the rows in the given order. A row that conflicts with an earlier row of the same statement sees what the
    * earlier row has written.
    */
-  #upsertMany(table: string, key: readonly string[], rows: PackedRows, options: InternalUpsertOptions): PackedRows | number {
-    const { add, returning } = options
+  #upsertMany(table: string, key: readonly string[], given: PackedRows, options: InternalUpsertOptions): PackedRows | number {
+    const { add = [], returning } = options
     const keys = this.#keys.get(table)
+    const rows = withoutGenerated(keys, given, key, add)
     const target = this.#names.table(table)
     const isPrimary = (name: string): boolean => keys.primary.includes(name.toLowerCase())
-    const changes = changedColumns(key, nonKeyColumns(key, rows.columns, this.#name), options, isPrimary).map((name) => {
+    const changed = changedColumns(key, nonKeyColumns(key, given.columns, this.#name), options, isPrimary).filter((name) =>
+      rows.columns.includes(name),
+    )
+    const changes = changed.map((name) => {
       const column = this.#names.column(name)
-      return add?.includes(name) ? `${column} = ${target}.${column} + excluded.${column}` : `${column} = excluded.${column}`
+      return add.includes(name) ? `${column} = ${target}.${column} + excluded.${column}` : `${column} = excluded.${column}`
     })
     const conflict = ` on conflict (${this.#names.columns(key)})`
     // DO NOTHING does not return the conflicting row, so use an update that changes nothing.
@@ -228,37 +254,59 @@ export class DatabaseMethods {
     const predicates = predicatesOf(keys, key)
     const head = `insert into ${target} (${this.#names.columns(rows.columns)}) values `
     const tail = predicates.length === 0 ? `${conflict}${action}` : predicates.map((where) => `${conflict} ${where}${action}`).join('')
-    if (returning === undefined) return this.#insertInChunks(head, rows, tail)
-    return this.#insertReturning(table, head, rows, tail, returning, 'update')
+    const update = updateOfExistingRow(this.#names, keys, { table, key, columns: rows.columns, changed, add })
+    if (returning !== undefined) return this.#insertReturning(table, head, rows, tail, returning, 'update', update)
+    if (update === null) return this.#insertInChunks(head, rows, tail)
+    const upsert = insertOfOneRow(head, rows.columns, tail)
+    if (!rows.isUniform) throw this.#mismatchedColumnsError(upsert.text)
+    const countChanges = (statement: StatementSyncInstance, parameters: BindValue[]): number => Number(statement.run(...parameters).changes)
+    let count = 0
+    for (let start = 0; start < rows.values.length; start += rows.columns.length)
+      count += this.#runRow(update, rows, start, countChanges) || this.#runRow(upsert, rows, start, countChanges)
+    return count
+  }
+
+  /** Runs a statement for the row whose values begin at `start`. */
+  #runRow<T>(
+    { parts, text, positions }: RowStatement,
+    { columns, values }: PackedRows,
+    start: number,
+    run: (statement: StatementSyncInstance, parameters: BindValue[]) => T,
+  ): T {
+    const rowValues = positions.map((position) => values[start + position])
+    const parameters = positions.map((position, index) => toParameter(rowValues[index], columns[position] as string))
+    return this.#withStatement(rowValues.some(hasTinyFraction) ? withTinyNumbers(parts, rowValues) : text, (statement) =>
+      run(statement, parameters),
+    )
   }
 
   /**
    * Inserts one row per statement, because RETURNING does not guarantee the order of its rows. If two input rows write
-   * the same table row, both get the values that the later write produced.
+   * the same table row, both get the values that the later write produced. If `update` is given, a row is inserted only if
+   * that statement changes nothing.
    */
   #insertReturning(
     table: string,
     head: string,
-    { columns, values, isUniform }: PackedRows,
+    rows: PackedRows,
     tail: string,
     returning: readonly string[],
     onConflict: 'fail' | 'ignore' | 'update',
+    update: RowStatement | null = null,
   ): PackedRows {
+    const { columns, values, isUniform } = rows
     const { identity, hasTriggers } = this.#keys.get(table)
     const wanted = [...new Set(returning)]
     const selected = [...wanted.map((column) => this.#names.column(column)), ...identity]
       .map((column, position) => `${column} as c${position}`)
       .join(', ')
-    const parts = [`${head}(`, ...columns.slice(1).map(() => ', '), `)${tail} returning ${selected}`]
-    const text = parts.join('?')
-    if (!isUniform || columns.length === 0) throw this.#mismatchedColumnsError(text)
+    const insert = insertOfOneRow(head, columns, `${tail} returning ${selected}`)
+    const updateReturning =
+      update && rowStatement([...update.parts.slice(0, -1), `${update.parts.at(-1)} returning ${selected}`], update.positions)
+    if (!isUniform || columns.length === 0) throw this.#mismatchedColumnsError(insert.text)
     const written = new Map<unknown, { row: SqlValue[]; places: number[] }>()
     for (let start = 0, position = 1; start < values.length; start += columns.length, position++) {
-      const rowValues = values.slice(start, start + columns.length)
-      const parameters = columns.map((column, index) => toParameter(rowValues[index], column))
-      const row = this.#withStatement(rowValues.some(hasTinyFraction) ? withTinyNumbers(parts, rowValues) : text, (statement) =>
-        singleRow(statement, parameters),
-      )
+      const row = (updateReturning && this.#runRow(updateReturning, rows, start, singleRow)) ?? this.#runRow(insert, rows, start, singleRow)
       if (row === null && onConflict !== 'ignore') throw notReturnedError(position, table)
       if (row === null) continue
       const same = onConflict === 'update' ? keyText(row.slice(wanted.length)) : position
@@ -313,7 +361,7 @@ export class DatabaseMethods {
       for (let start = 0; start < values.length; start += inputColumns.length) {
         for (let index = 0; index < positions.length; index++)
           parameters[index] = toParameter(values[start + (positions[index] as number)], columns[index] as string)
-        const rowStatement = hasTiny
+        const forRow = hasTiny
           ? this.#prepared(
               withTinyNumbers(
                 text.split('?'),
@@ -321,7 +369,7 @@ export class DatabaseMethods {
               ),
             )
           : statement
-        changed += Number(rowStatement.run(...parameters).changes)
+        changed += Number(forRow.run(...parameters).changes)
       }
       return changed
     })
@@ -364,6 +412,21 @@ export class DatabaseMethods {
   #mismatchedColumnsError(text: string): HeadraceError {
     return new HeadraceError('sql-failed', `The rows given to '${this.#name}' do not all have the same columns: ${text}`)
   }
+}
+
+const insertOfOneRow = (head: string, columns: readonly string[], tail: string): RowStatement =>
+  rowStatement([`${head}(`, ...columns.slice(1).map(() => ', '), `)${tail}`], [...columns.keys()])
+
+/**
+ * Removes the generated columns from the rows, except those in `key` and `add`. Returns `rows` itself if there are none,
+ * or if only the key would remain. SQLite then reports the mistake.
+ */
+function withoutGenerated({ generated }: TableKeyInfo, rows: PackedRows, key: readonly string[], add: readonly string[] = []): PackedRows {
+  const omitted = rows.columns.filter(
+    (column) => generated.includes(column.toLowerCase()) && !key.includes(column) && !add.includes(column),
+  )
+  if (omitted.length === 0 || rows.columns.length - omitted.length <= key.length) return rows
+  return withoutColumns(rows, (column) => omitted.includes(column))
 }
 
 const limitOf = ({ limit }: InternalSelectOptions): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)

@@ -24,6 +24,12 @@ export function packRows(rows: readonly Row[]): PackedRows {
   return { columns, values, isUniform }
 }
 
+export function withoutColumns(rows: PackedRows, isOmitted: (column: string) => boolean): PackedRows {
+  const isKept = rows.columns.map((column) => !isOmitted(column))
+  const values = rows.values.filter((_, index) => isKept[index % isKept.length])
+  return { ...rows, columns: rows.columns.filter((_, index) => isKept[index]), values }
+}
+
 export function unpackRows({ columns, values }: PackedRows): Row[] {
   const width = columns.length
   const rows: Row[] = []
