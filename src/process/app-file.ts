@@ -8,7 +8,7 @@ import type { App } from '../app/contract.ts'
 import { entryFiles } from './package-info.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { claimFolder } from '../std/os/private-files.ts'
-import { errorMessage, isError, textFieldOf } from '../std/errors/thrown-values.ts'
+import { errorMessage, fieldOf, isError, textFieldOf } from '../std/errors/thrown-values.ts'
 
 /** Returns the absolute path of a file. Throws 'file-missing' if the file does not exist. */
 export function resolveExistingFile(file: string): string {
@@ -75,9 +75,17 @@ export async function loadApp(file: string): Promise<App> {
   )
 }
 
-/** Returns the app among a module's exports, or null if the module exports no app. */
+/** Returns the app among a module's exports, or null if the module exports no app. Throws 'app-invalid' if the module bundles Headrace. */
 export function appOf(exported: Readonly<Record<string, unknown>>): App | null {
-  return [exported['default'], exported['app']].find(isApp) ?? null
+  // Node.js presents all exports of a CommonJS file as its default export. Compilers and bundlers produce such files.
+  const commonJs = exported['default']
+  const app = [commonJs, exported['app'], fieldOf(commonJs, 'default'), fieldOf(commonJs, 'app')].find(isApp) ?? null
+  if (fieldOf(app, 'isBundled') === true)
+    throw new HeadraceError(
+      'app-invalid',
+      "The app's file is a bundle that contains its own copy of Headrace. Keep the package 'headrace' external. With esbuild, pass --external:headrace.",
+    )
+  return app
 }
 
 function isApp(value: unknown): value is App {

@@ -286,5 +286,5 @@ export class ChildSupervisor<ChildConfig> {
 export function forkBundled(name: 'owner-main' | 'reader-main'): ChildProcess {
   // Pass the `--conditions` flag as the first argument of `fork`, where the module path normally goes. Setting `execArgv` instead
   // would pass on an inherited `--eval` flag, which `fork` removes only from its default `execArgv`.
-  return fork('--conditions=headrace-bundle', [join(packageRoot, 'dist/bundle/process', `${name}.js`)])
+  return fork('--conditions=headrace-bundle', [join(packageRoot(), 'dist/bundle/process', `${name}.js`)])
 }

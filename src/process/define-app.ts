@@ -27,7 +27,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { withTimeout } from '../std/async/timeout.ts'
-import { version } from './package-info.ts'
+import { isBundled, version } from './package-info.ts'
 
 /** How long to wait for the query connections to close, in milliseconds. A database server may be unresponsive. */
 const readersCloseMsMax = 500
@@ -46,6 +46,8 @@ export interface AppDependencies {
 
 export class HeadraceApp implements App {
   readonly kind = 'headrace-app'
+  /** True if the copy of Headrace that defined this app is part of a user's bundle. Another copy cannot run such an app. */
+  readonly isBundled = isBundled
   readonly definition: Definition
   readonly deadLetters: DeadLetterBox
   readonly link: Link

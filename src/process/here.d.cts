@@ -1,2 +1,2 @@
-/** The absolute path of `src/process` or `dist/process`. */
-export const here: string
+/** The absolute path of `src/process` or `dist/process`. Null if a bundler has copied Headrace into a user's program. */
+export const here: string | null

@@ -1,29 +1,38 @@
-/** Describes the installed `headrace` package: its root folder, its version and its entry points. */
+/**
+ * Describes the installed `headrace` package: its root folder, its version and its entry points. Loading this file
+ * reads nothing from the package's folder, because a user's bundle runs without that folder.
+ */
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { here } from './here.cjs'
+import { packageDocument } from './package-document.cjs'
 
-interface PackageDocument {
-  readonly name: string
-  readonly version: string
-  readonly exports: Readonly<Record<string, string | { readonly default: string }>>
-}
-
-export const packageRoot = findRoot(here)
-const packageDocument = JSON.parse(readFileSync(join(packageRoot, 'package.json'), 'utf8')) as PackageDocument
 export const version = packageDocument.version
 
-const extension = existsSync(join(here, '../index.js')) ? '.js' : '.ts'
+/** True if a bundler has copied this copy of Headrace into a user's program. */
+export const isBundled = here === null
 
-/** The main file of the command line. It is used to start the command line again in another process. */
-export const mainFile = join(here, `../cli/main${extension}`)
+/** Returns the package's folder. Throws 'app-invalid' in a user's bundle. */
+export function packageRoot(): string {
+  for (let folder = codeFolder(); folder !== dirname(folder); folder = dirname(folder)) {
+    const file = join(folder, 'package.json')
+    if (existsSync(file) && (JSON.parse(readFileSync(file, 'utf8')) as { name?: string }).name === 'headrace') return folder
+  }
+  throw bundledError()
+}
+
+/** Returns the main file of the command line. It is used to start the command line again in another process. */
+export function mainFile(): string {
+  return join(codeFolder(), `cli/main${codeExtension()}`)
+}
 
 /**
  * Maps import names such as 'headrace' and 'headrace/sqlite' to the files of the running installation. With this map,
  * an app imports the same module instances that the command line uses.
  */
 export function entryFiles(): Record<string, string> {
-  const code = join(here, '..')
+  const [code, extension] = [codeFolder(), codeExtension()]
   const files: Record<string, string> = {}
   for (const [subpath, target] of Object.entries(packageDocument.exports)) {
     const file = typeof target === 'string' ? target : target.default
@@ -33,10 +42,19 @@ export function entryFiles(): Record<string, string> {
   return files
 }
 
-function findRoot(from: string): string {
-  for (let folder = from; ; folder = dirname(folder)) {
-    const file = join(folder, 'package.json')
-    if (existsSync(file) && (JSON.parse(readFileSync(file, 'utf8')) as { name?: string }).name === 'headrace') return folder
-    if (folder === dirname(folder)) throw new Error(`${from} is not inside the package 'headrace'`)
-  }
+/** Returns the folder of the running code: `src`, `dist` or `dist/bundle`. */
+function codeFolder(): string {
+  if (here === null) throw bundledError()
+  return dirname(here)
+}
+
+function codeExtension(): string {
+  return existsSync(join(codeFolder(), 'index.js')) ? '.js' : '.ts'
+}
+
+function bundledError(): HeadraceError {
+  return new HeadraceError(
+    'app-invalid',
+    "Headrace is bundled into this program, so it cannot start the processes for an app's file. Keep the package 'headrace' external, or pass the app object instead of its file.",
+  )
 }

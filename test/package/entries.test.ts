@@ -21,7 +21,7 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   queue: { parts: ['queue'], packages: [] },
   transaction: { parts: ['transaction'], packages: [] },
   memory: { parts: ['lock', 'databases', 'transaction'], packages: [] },
-  sqlite: { parts: ['lock', 'queue', 'databases', 'transaction'], packages: ['@photostructure/sqlite', 'node-gyp-build'] },
+  sqlite: { parts: ['lock', 'queue', 'databases', 'transaction'], packages: [] },
   postgres: { parts: ['lock', 'queue', 'databases'], packages: ['pg'] },
   etcd: { parts: ['lock', 'transaction'], packages: [] },
   mysql: { parts: ['lock', 'databases'], packages: [] },
@@ -33,7 +33,7 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   memcached: { parts: ['cache'], packages: ['memcache-client'] },
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // The testing entry point runs a whole app, so it may load every part.
-  testing: { parts, packages: ['@photostructure/sqlite', 'node-gyp-build'] },
+  testing: { parts, packages: [] },
   'testing/servers': { parts: [], packages: [] },
   client: { parts: [], packages: [] },
   server: { parts: [], packages: ['fastify', 'fastify-plugin', 'prom-client'] },

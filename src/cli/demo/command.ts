@@ -42,7 +42,7 @@ Examples:
 Exits with code 0 if every check passes, and with code 1 otherwise.
 ${exitCodesHelp}`
 
-const defaultApp = join(packageRoot, 'examples/flash-sale/app.ts')
+const defaultApp = join(packageRoot(), 'examples/flash-sale/app.ts')
 
 export function addDemo(program: Command): void {
   const group = program.command('demo').description('run a demo: a sale with a flood of orders, during which the server is killed')

@@ -152,7 +152,7 @@ async function requireEmptyDatabase(role: SaleDatabase, url: string): Promise<vo
 
 /** Runs `headrace migrate` in a child process, as a user would. */
 async function migrate(app: string, environment: Readonly<Record<string, string>>): Promise<void> {
-  const child = spawn(process.execPath, [mainFile, 'migrate', app], {
+  const child = spawn(process.execPath, [mainFile(), 'migrate', app], {
     env: { ...process.env, ...environment },
     stdio: ['ignore', 'pipe', 'pipe'],
   })

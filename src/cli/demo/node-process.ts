@@ -64,7 +64,7 @@ export class NodeProcess {
     const { name, port, app, dataDir, extraArgs = [], environment = {} } = this.#options
     const child = spawn(
       process.execPath,
-      [mainFile, 'start', app, '--port', String(port), '--data', dataDir, '--json', '--log-level', 'warn', ...extraArgs],
+      [mainFile(), 'start', app, '--port', String(port), '--data', dataDir, '--json', '--log-level', 'warn', ...extraArgs],
       { stdio: ['ignore', 'pipe', 'pipe', 'ipc'], env: { ...process.env, ...environment, HEADRACE_NODE_NAME: name } },
     )
     this.#child = child

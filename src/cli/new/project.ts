@@ -36,7 +36,7 @@ const ignoredEntries: ReadonlySet<string> = new Set(['.git', '.DS_Store', '.idea
 export function createProject(terminal: Terminal, { database, install }: ProjectFlags, folderArgument: string): number {
   const folder = resolve(folderArgument)
   const name = projectName(folder)
-  const ownPackage = JSON.parse(readFileSync(join(packageRoot, 'package.json'), 'utf8')) as OwnPackageJson
+  const ownPackage = JSON.parse(readFileSync(join(packageRoot(), 'package.json'), 'utf8')) as OwnPackageJson
   const tarball = ownPackage.published === true ? null : `headrace-${version}.tgz`
   const files = new Map([...readTemplates('sqlite', name), ...readTemplates(database, name)])
   files.set('package.json', `${JSON.stringify(buildPackageJson(name, database, ownPackage, tarball), null, 2)}\n`)
@@ -91,7 +91,7 @@ function projectName(folder: string): string {
 }
 
 function readTemplates(kind: string, name: string): [file: string, text: string][] {
-  const folder = join(packageRoot, 'templates', kind)
+  const folder = join(packageRoot(), 'templates', kind)
   return readdirSync(folder).map((file) => [
     // The template is named `gitignore`, because npm leaves files named `.gitignore` out of a package.
     file === 'gitignore' ? '.gitignore' : file,
@@ -139,7 +139,7 @@ function requireEmptyFolder(folder: string): void {
 
 function packHeadrace(folder: string, file: string): void {
   // Pass the destination in an environment variable, because on Windows a shell would interpret the arguments of npm.
-  const failure = runNpm(['pack', '--ignore-scripts'], packageRoot, { npm_config_pack_destination: folder })
+  const failure = runNpm(['pack', '--ignore-scripts'], packageRoot(), { npm_config_pack_destination: folder })
   if (failure === null) return
   rmSync(join(folder, file), { force: true })
   throw new CliError(exitCodes.unavailable, 'pack-failed', `Headrace cannot be packed for the project: ${failure}`)

@@ -101,7 +101,7 @@ async function openEdges(
 ): Promise<Listener> {
   await node.start()
   cluster.schedulingPolicy = cluster.SCHED_NONE
-  cluster.setupPrimary({ exec: join(packageRoot, 'dist/bundle/cli/edge-main.js'), args: [] })
+  cluster.setupPrimary({ exec: join(packageRoot(), 'dist/bundle/cli/edge-main.js'), args: [] })
   const flags = { json, host, port, logLevel, adminToken, ...rest } as ServerFlags
   const { host: resolvedHost, drainDelayMs } = resolveServerOptions(
     { ...pickLimits(flags, { drainDelayMs: serverTable.drainDelayMs }), ...(host === undefined ? {} : { host }) },

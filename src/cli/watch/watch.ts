@@ -77,7 +77,7 @@ class WatchedProgram {
 
   constructor(terminal: Terminal, wasRunning: boolean) {
     this.#terminal = terminal
-    this.#process = spawn(process.execPath, [...process.execArgv, mainFile, ...process.argv.slice(2)], {
+    this.#process = spawn(process.execPath, [...process.execArgv, mainFile(), ...process.argv.slice(2)], {
       stdio: ['inherit', 'inherit', 'inherit', 'pipe'],
       env: { ...process.env, [watchedVariable]: JSON.stringify({ again: wasRunning } satisfies WatchInfo) },
     })

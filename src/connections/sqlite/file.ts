@@ -8,11 +8,12 @@
  * Code that writes to a file must open it through writer.ts.
  */
 import { existsSync } from 'node:fs'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { warnOfExposedFiles } from '../../std/os/permission-warnings.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { sqliteError } from './errors.ts'
+import { loadSqlite } from './library.ts'
 
 export type Synchronous = 'full' | 'normal'
 
@@ -59,12 +60,14 @@ const readOnlyRollback = 776
 
 /** Opens a writable connection without applying any settings. A missing file is created with private permissions. */
 export function openToWrite(path: string): DatabaseSyncInstance {
+  const { DatabaseSync } = loadSqlite()
   makeDatabaseFile(path)
   return new DatabaseSync(path)
 }
 
 /** Opens a read-only connection without applying any settings. Closing this connection does not modify the file. */
 export function openToRead(path: string): DatabaseSyncInstance {
+  const { DatabaseSync } = loadSqlite()
   rollBackJournal(path)
   return new DatabaseSync(path, { readOnly: true })
 }
@@ -78,6 +81,7 @@ export function rollBackJournal(path: string): void {
 }
 
 function readErrorCode(path: string, readOnly: boolean): unknown {
+  const { DatabaseSync } = loadSqlite()
   let database: DatabaseSyncInstance | null = null
   try {
     database = new DatabaseSync(path, { readOnly })

@@ -2,7 +2,8 @@
  * Applies the user's schema to a SQLite file. The schema is either a single SQL string that runs at every start, or a
  * list of migration steps. Each step runs once, in the same transaction that records its step number.
  */
-import { constants, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { loadSqlite } from '../../connections/sqlite/library.ts'
 import { type SetUp, setUpFile } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -101,6 +102,7 @@ interface AppliedStep {
  * partially applied.
  */
 function execWithoutTransactionControl(name: string, database: DatabaseSyncInstance, step: string): void {
+  const { constants } = loadSqlite()
   let refused = false
   database.setAuthorizer((action) => {
     refused ||= action === constants.SQLITE_TRANSACTION

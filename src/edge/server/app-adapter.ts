@@ -9,6 +9,7 @@ import { forward } from '../../link/forward.ts'
 import { logEvents, type Logger } from '../../observe/log.ts'
 import { createMetrics } from '../../observe/metrics.ts'
 import { NodeProcesses } from '../../process/node-processes.ts'
+import { packageRoot } from '../../process/package-info.ts'
 import type { ServedApp } from '../contract.ts'
 import { describeApp } from '../../app/openapi/document.ts'
 
@@ -16,8 +17,10 @@ import { describeApp } from '../../app/openapi/document.ts'
 export type Servable = App | string | ServedApp
 
 export function toServedApp(app: Servable, log: Logger): ServedApp {
-  if (typeof app === 'string') return new NodeProcesses({ file: app, log })
-  return 'kind' in app ? wrapAppObject(app, log) : app
+  if (typeof app !== 'string') return 'kind' in app ? wrapAppObject(app, log) : app
+  // In a user's bundle, this call throws before any process or folder is created.
+  packageRoot()
+  return new NodeProcesses({ file: app, log })
 }
 
 /**

@@ -10,7 +10,8 @@
  */
 import { pathToFileURL } from 'node:url'
 import { crc32 } from 'node:zlib'
-import { DatabaseSync, type DatabaseSyncInstance, type StatementSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import { loadSqlite } from '../../connections/sqlite/library.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { lastVersion, refuseNewer, type Tables } from '../../connections/migration-steps.ts'
 import { homeTables, markerSignature, secondaryTables } from './tables.ts'
@@ -94,6 +95,7 @@ export function journalMarkers(database: DatabaseSyncInstance): Map<string, numb
  * closing that descriptor would release all locks that SQLite holds on the file in this process.
  */
 export function openImmutable(path: string): DatabaseSyncInstance {
+  const { DatabaseSync } = loadSqlite()
   return new DatabaseSync(immutableUrl(path), { readOnly: true })
 }
 

@@ -1,0 +1,2 @@
+/** Returns the exports of `@photostructure/sqlite`. */
+export function requireLibrary(): unknown

@@ -1,0 +1,5 @@
+export const packageDocument: {
+  readonly name: string
+  readonly version: string
+  readonly exports: Readonly<Record<string, string | { readonly default: string }>>
+}
