@@ -55,6 +55,14 @@ describe('a test app', () => {
     })
   })
 
+  test('writes none of the rows of a call that fails', async () => {
+    await withTestApp(app, async (test) => {
+      const rows = ['a', 'b', 'a'].map((id) => ({ id, at: 1 }))
+      await expect(test.database(notes).insertMany('note', rows, { returning: ['id'] })).rejects.toMatchObject({ code: 'sql-failed' })
+      expect(await test.database(notes).sql`select id from note`).toEqual([])
+    })
+  })
+
   test('refuses database access after it has stopped', async () => {
     const test = await createTestApp(app)
     const before = test.database(notes)

@@ -19,12 +19,24 @@ export function inSqliteFile({ name, options: { schema } }: DatabaseHandle, fold
       const database = writeHandle((call) =>
         retryWhileLocked(name, () => {
           lifetime.throwIfClosed()
-          return methods.run(call)
+          // A single statement is atomic by itself, and some statements, such as VACUUM, are refused in a transaction.
+          return call.method === 'sql' ? methods.run(call) : inTransaction(file, () => methods.run(call))
         }),
       )
       opened = { database, close: () => file.close() }
       return database
     },
     close: () => opened?.close(),
+  }
+}
+
+function inTransaction<T>(file: ReturnType<typeof openDatabase>, work: () => T): T {
+  file.exec('begin')
+  try {
+    const result = work()
+    file.exec('commit')
+    return result
+  } finally {
+    if (file.isTransaction) file.exec('rollback')
   }
 }
