@@ -42,5 +42,5 @@ export const positionsOf = (rows: readonly Row[]): number[] => rows.map((_, at) 
 export const notReturnedError = (position: number, table: string): HeadraceError =>
   new HeadraceError(
     'sql-failed',
-    `Row ${position} for '${table}' cannot be returned: a trigger has dropped it or changed its key, or a column has truncated its key. Give the key as it is stored, or leave 'returning' out.`,
+    `Row ${position} for '${table}' cannot be returned: a trigger has dropped it or changed its key, an ON CONFLICT IGNORE of the table has skipped it, or a column has truncated its key. Give the key as it is stored, or leave 'returning' out.`,
   )

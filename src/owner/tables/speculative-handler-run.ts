@@ -217,7 +217,7 @@ export class SpeculativeRun extends TableAccess {
     for (const name in copy) {
       const value = copy[name]
       if (value === unknown) Object.defineProperty(copy, name, { enumerable: true, get: () => this.#onUnknownColumnRead(table, name) })
-      else if (typeof value === 'object' && value !== null) copy[name] = isDate(value) ? copyDate(value) : value.slice()
+      else if (typeof value === 'object' && value !== null) copy[name] = copyValue(value)
     }
     return Object.freeze(copy)
   }
@@ -235,4 +235,10 @@ export class SpeculativeRun extends TableAccess {
     this.fail(error)
     return error
   }
+}
+
+/** Copies a mutable column value. Besides dates and bytes, a row can contain the objects that MySQL's driver returns for spatial columns. */
+function copyValue(value: Date | Uint8Array): Date | Uint8Array {
+  if (isDate(value)) return copyDate(value)
+  return value instanceof Uint8Array ? value.slice() : structuredClone(value)
 }

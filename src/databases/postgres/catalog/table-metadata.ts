@@ -70,6 +70,8 @@ export interface TableMetadata {
   readonly seesEveryUpdate: boolean
   /** The value that `definitionChecksum` had when the metadata was read. */
   readonly checksum: string
+  /** The decimal separator of the server's `lc_monetary`. Present only if the table has a `money` column. */
+  readonly moneySeparator?: string
 }
 
 const timestampOids = '1114, 1184'
@@ -135,6 +137,9 @@ from pg_attribute a join pg_type t on t.oid = a.atttypid left join pg_collation 
   join pg_type b on b.oid = base.oid
 where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 
+/** Selects the decimal separator of `money` values. A currency without fractions prints no separator. */
+const moneySeparatorQuery = "select coalesce(substring(1.5::money::text from '1([^0-9])5'), '.') as separator"
+
 /** The maximum number of tables in the cache. An app is expected to have fewer tables. */
 const tablesMax = 1_000
 
@@ -162,7 +167,11 @@ export class TableMetadataCache {
     const cached = this.#tables.get(table)
     if (cached !== undefined && columns.every((column) => cached.types.has(column))) return cached
     const { rows } = await connection.query(typesQuery, [table], 'statement', deadlineMs)
-    const found = metadataOf(rows)
+    let found = metadataOf(rows)
+    if (rows.some(({ type }) => type === 'money')) {
+      const [money] = (await connection.query(moneySeparatorQuery, [], 'statement', deadlineMs)).rows
+      found = { ...found, moneySeparator: String(money?.['separator']) }
+    }
     if (found.types.size > 0) {
       if (this.#tables.size >= tablesMax) this.#tables.clear()
       this.#tables.set(table, found)

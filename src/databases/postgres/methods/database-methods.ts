@@ -34,6 +34,7 @@ import { mayRefuseAmounts, notUpdatedSql, updateThenUpsertSql } from './checked-
 import { numberOf, oneByOne, type Runs, splitIntoRuns } from './repeated-keys.ts'
 import { bothInIndexSql, outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf, quoted } from './partial-indexes.ts'
 import { asInColumn, inColumnCollation, type KeyGroups, groupsOf, mayHaveDuplicateKeys, collateClause } from './duplicate-keys.ts'
+import { withMoneyAsText } from './money.ts'
 import { statementText } from './raw-sql.ts'
 import { definitionChanged, sameType, typesCheck } from '../../../connections/postgres/errors.ts'
 import { arrayOf, asText, toParameter } from './values.ts'
@@ -98,7 +99,7 @@ export class DatabaseMethods {
 
   /** Builds the statement for a call. `metadata` is the cached metadata of the call's table. */
   statement(call: TableCall, metadata: TableMetadata): Statement {
-    const statement = this.#unverified(call, metadata)
+    const statement = this.#unverified(withMoneyAsText(call, metadata), metadata)
     if (statement.needsChecksum !== true && !dropsMicroseconds(call, metadata.types)) return statement
     const hasDomains = [...metadata.types.values()].some(({ domainModifier }) => domainModifier !== null)
     const checksum = definitionChecksum(`'${this.names.table(call.table).replaceAll("'", "''")}'::regclass`, hasDomains)

@@ -1,0 +1,18 @@
+/**
+ * Formats numbers for `money` columns. PostgreSQL parses such a value by the rules of `lc_monetary`. In a locale with a
+ * decimal comma, a point separates thousands, so the server would read 12.5 as 125. Strings are sent unchanged.
+ */
+import type { Row, SqlValue } from '../../contract.ts'
+import type { TableCall } from '../../sql/database-method-calls.ts'
+import type { TableMetadata } from '../catalog/table-metadata.ts'
+
+/** Returns the call with the server's decimal separator in each number that is meant for a `money` column. */
+export function withMoneyAsText(call: TableCall, { types, moneySeparator = '.' }: TableMetadata): TableCall {
+  if (moneySeparator === '.') return call
+  const format = (column: string, value: SqlValue): SqlValue =>
+    Number.isFinite(value) && types.get(column)?.type === 'money' ? String(value).replace('.', moneySeparator) : value
+  const formatRow = (row: Row): Row => Object.fromEntries(Object.entries(row).map(([column, value]) => [column, format(column, value)]))
+  return 'rows' in call
+    ? { ...call, rows: call.rows.map(formatRow) }
+    : { ...call, values: call.values.map((value) => format(call.column, value)) }
+}
