@@ -30,6 +30,7 @@ const postgresEngine = {
   databasesSql: 'select datname as name from pg_database',
   accountSql: (name: string) => `create role ${name} login`,
   privilege: 'CREATEDB',
+  grantSql: (name: string) => `alter role ${name} createdb`,
   async connect(url: string): Promise<Session> {
     const client = new pg.Client(url).on('error', () => {})
     await client.connect()
@@ -45,6 +46,9 @@ const mysqlEngine = {
   databasesSql: 'select schema_name as name from information_schema.schemata',
   accountSql: (name: string) => `create user ${name}@'127.0.0.1'`,
   privilege: 'GRANT ALL',
+  // Only MySQL executes the versioned comment, because MariaDB ignores comments for versions from 5.7 to 9.
+  grantSql: (name: string) =>
+    `grant all on \`headrace\\_test\\_%\`.* to ${name}@'127.0.0.1'; /*!80000 grant xa_recover_admin on *.* to ${name}@'127.0.0.1' */`,
   async connect(url: string): Promise<Session> {
     const connection = (await mysql2.createConnection(url)).on('error', () => {})
     onTestFinished(() => connection.destroy())
@@ -92,7 +96,7 @@ async function expectToWork(handles: DatabaseHandle[], options: TestAppOptions):
   for (const handle of handles) expect(await test.database(handle).sql`select * from note`).toEqual([{ id: 'a', at: 42 }])
 }
 
-for (const { engine, kind, declare, databasesSql, accountSql, privilege, connect } of [postgresEngine, mysqlEngine]) {
+for (const { engine, kind, declare, databasesSql, accountSql, privilege, grantSql, connect } of [postgresEngine, mysqlEngine]) {
   describe.skipIf(serverMissing(kind) !== null)(`a test app on ${kind}${skipped(serverMissing(kind))}`, () => {
     const notes = declare('notes', { url: undefined, schema })
     const { app, put } = notesOn(notes)
@@ -219,12 +223,15 @@ for (const { engine, kind, declare, databasesSql, accountSql, privilege, connect
       expect(await databases()).toEqual(expect.arrayContaining(kept))
     })
 
-    test('names the privilege that the account lacks', async () => {
+    test('names the privilege that the account lacks, and needs no other', async () => {
       const { url, admin } = await newServer()
       const username = `plain_${randomBytes(4).toString('hex')}`
       await admin.query(accountSql(username))
-      const error = await errorOf(createTestApp(app, { servers: { [engine]: Object.assign(new URL(url), { username }).href } }))
+      const options = { servers: { [engine]: Object.assign(new URL(url), { username }).href } }
+      const error = await errorOf(createTestApp(app, options))
       expect(error).toMatchObject({ code: 'engine-refused', message: expect.stringContaining(privilege) })
+      for (const statement of grantSql(username).split('; ')) await admin.query(statement)
+      await expectToWork([notes], options)
     })
   })
 }
