@@ -1,4 +1,4 @@
-/** Tests column types and server settings that users of other drivers and ORMs have reported trouble with. */
+/** Tests column types and server settings that have caused bugs in other drivers and ORMs. */
 import { spawnSync } from 'node:child_process'
 import { chmodSync, existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -78,6 +78,16 @@ describe.skipIf(serverMissing('mariadb') !== null)(`MariaDB${skipped(serverMissi
     )
     await expect(database.selectIn('item', 'id', ids)).rejects.toThrow('MAX_JOIN_SIZE')
     expect(await Promise.all(ids.map((id) => put(id, { n: 1 })))).toMatchObject(ids.map((id) => ({ result: { id, n: 1 } })))
+  })
+
+  test('a zero date is read as text, and can be written back', async () => {
+    const schema = "create table item (id int primary key, at datetime not null default '0000-00-00 00:00:00', name text)"
+    const { database, put } = await openItems(mysql('shop', { schema }), { mysql: await newDatabase('mariadb') })
+    await database.sql`insert into item values (1, default, 'a'), (2, '2020-05-00 00:00:00', 'b'), (3, '2020-05-01 10:00:00', 'c')`
+    const rows = await database.sql`select id, at from item order by id`
+    expect(rows.map(({ at }) => at)).toEqual(['0000-00-00 00:00:00', '2020-05-00 00:00:00', new Date('2020-05-01T10:00:00Z')])
+    expect(await database.updateMany('item', 'id', rows)).toBe(3)
+    expect(await put(1, { name: 'd' })).toMatchObject({ result: { at: '0000-00-00 00:00:00', name: 'd' } })
   })
 })
 

@@ -3,7 +3,7 @@
  * - Integers beyond 2^53 become bigint, and sums of integers become integers.
  * - Decimals with fractional digits are strings, because a JavaScript number cannot represent them exactly.
  * - BIT becomes a number, and binary data becomes a Uint8Array.
- * - DATE is a string. DATETIME and TIMESTAMP become a Date.
+ * - DATE is a string. DATETIME and TIMESTAMP become a Date, except for a zero date, which stays a string.
  */
 import type { FieldPacket, QueryOptions, ResultSetHeader } from 'mysql2/promise'
 import type { Row, SqlValue } from '../../databases/contract.ts'
@@ -13,7 +13,7 @@ import type { CoreConnection } from './driver.ts'
 const readOptions = Object.freeze({
   supportBigNumbers: true,
   bigNumberStrings: false,
-  dateStrings: ['DATE'],
+  dateStrings: true,
   timezone: 'Z',
   rowsAsArray: false,
   nestTables: false,
@@ -23,7 +23,9 @@ const readOptions = Object.freeze({
 const decimal = 0
 const float = 4
 const double = 5
+const timestamp = 7
 const longlong = 8
+const datetime = 12
 const bit = 16
 const newDecimal = 246
 const json = 245
@@ -38,6 +40,13 @@ function toInteger(value: unknown): SqlValue {
   if (typeof value !== 'string') return value as SqlValue
   const number = Number(value)
   return Number.isSafeInteger(number) ? number : BigInt(value)
+}
+
+/** A Date cannot represent a zero date such as `0000-00-00 00:00:00`. It is returned as text, which can be written back. */
+function toDate(value: unknown): SqlValue {
+  if (typeof value !== 'string') return value as SqlValue
+  const date = new Date(`${value.replace(' ', 'T')}Z`)
+  return Number.isNaN(date.getTime()) ? value : date
 }
 
 function toBytes(value: unknown): SqlValue {
@@ -79,6 +88,9 @@ function converterOf(field: FieldPacket): Convert | null {
   switch (field.columnType) {
     case bit:
       return bitsOf(field)
+    case timestamp:
+    case datetime:
+      return toDate
     case longlong:
       return toInteger
     case decimal:
