@@ -112,6 +112,18 @@ describe.skipIf(missing !== null)(`values on PostgreSQL${missing === null ? '' :
     expect(await rowsOf("select twice, to_char(at, 'US') from account")).toEqual([[7, '123789']])
   })
 
+  it('merges rows in equal tables of several schemas within one transaction', async () => {
+    const create = (schema: string) =>
+      `create schema ${schema}; create table ${schema}.account (id text primary key, cents int check (cents >= 0))`
+    const { committed } = await open(`${create('one')}; ${create('another')}`)
+    await committed(async (shop) => {
+      for (const schema of ['one', 'another']) {
+        await shop.sql`select set_config('search_path', ${schema}, true)`
+        expect(await book(amounts(['ann', 1], ['ann', 2]))(shop)).toBe(2)
+      }
+    })
+  })
+
   it('finds a date again in a column that cannot store its microseconds', async () => {
     const { committed } = await open('create table visit (at timestamp(3), label text)')
     await committed(async (shop) => {

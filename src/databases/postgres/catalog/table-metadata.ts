@@ -75,6 +75,8 @@ export interface TableMetadata {
 }
 
 const timestampOids = '1114, 1184'
+/** Hashes a check's expression without its text positions, so that equal tables in the schemas of different tenants agree. */
+const checkHash = "hashtext(regexp_replace(conbin::text collate \"C\", 'location [0-9-]+', '', 'g'))"
 
 /**
  * Builds a query for a number that changes with a table's checks and triggers, with the precision of its
@@ -82,11 +84,11 @@ const timestampOids = '1114, 1184'
  */
 export function definitionChecksum(oid: string, hasDomains: boolean): string {
   const parts = [
-    `select oid::bigint from pg_constraint where conrelid = ${oid} and contype = 'c'`,
-    `select oid::bigint from pg_trigger where tgrelid = ${oid}`,
+    `select ${checkHash} from pg_constraint where conrelid = ${oid} and contype = 'c'`,
+    `select tgtype from pg_trigger where tgrelid = ${oid} and not tgisinternal`,
     `select attnum * (case when attgenerated <> '' or attidentity = 'a' then 100 when atttypid in (${timestampOids}) then atttypmod + 1 end) from pg_attribute where attrelid = ${oid}`,
   ]
-  const ofDomains = `select oid::bigint from pg_constraint where contypid = any(array(select nullif(atttypid, 0) from pg_attribute where attrelid = ${oid}))`
+  const ofDomains = `select ${checkHash} from pg_constraint where contype = 'c' and contypid = any(array(select nullif(atttypid, 0) from pg_attribute where attrelid = ${oid}))`
   return `select coalesce(sum(n), 0) from (${[...parts, ...(hasDomains ? [ofDomains] : [])].join(' union all ')}) as parts (n)`
 }
 
