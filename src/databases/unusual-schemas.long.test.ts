@@ -69,19 +69,20 @@ describe.skipIf(serverMissing('mariadb') !== null)(`MariaDB${skipped(serverMissi
   })
 
   test('commands commit although their batch exceeds the max_join_size of the server', async () => {
-    const url = await serverWith('max_join_size = 100')
+    const url = await serverWith('max_join_size = 500')
     const { database, put } = await openItems(mysql('shop', { schema: 'create table item (id int primary key, n int)' }), { mysql: url })
-    const ids = Array.from({ length: 300 }, (_, id) => id)
+    const ids = Array.from({ length: 800 }, (_, id) => id)
     await database.insertMany(
       'item',
-      Array.from({ length: 5_000 }, (_, id) => ({ id, n: 0 })),
+      Array.from({ length: 10_000 }, (_, id) => ({ id, n: 0 })),
     )
     await expect(database.selectIn('item', 'id', ids)).rejects.toThrow('MAX_JOIN_SIZE')
     expect(await Promise.all(ids.map((id) => put(id, { n: 1 })))).toMatchObject(ids.map((id) => ({ result: { id, n: 1 } })))
   })
 
   test('a zero date is read as text, and can be written back', async () => {
-    const schema = "create table item (id int primary key, at datetime not null default '0000-00-00 00:00:00', name text)"
+    const schema =
+      "set sql_mode = ''; create table item (id int primary key, at datetime not null default '0000-00-00 00:00:00', name text)"
     const { database, put } = await openItems(mysql('shop', { schema }), { mysql: await newDatabase('mariadb') })
     await database.sql`insert into item values (1, default, 'a'), (2, '2020-05-00 00:00:00', 'b'), (3, '2020-05-01 10:00:00', 'c')`
     const rows = await database.sql`select id, at from item order by id`
