@@ -66,6 +66,11 @@ export function isTemporaryFileError({ code, message }: HeadraceError): boolean 
   return code === 'disk-full' && /pgsql_tmp|#sql|'\(temporary\)'/.test(message)
 }
 
+/** Returns true if a statement is too large or too deeply nested for its engine, and would be refused again. */
+export function exceedsEngineLimit({ details }: HeadraceError): boolean {
+  return details?.['exceedsLimit'] === true
+}
+
 /** Describes an error in which a database refused the data of a statement, and would refuse the same data again. */
 export interface Violation {
   readonly error: HeadraceError

@@ -28,6 +28,7 @@ import {
   type Result,
 } from './pipeline.ts'
 import type { PreparedStatements } from './prepared-statements.ts'
+import { builtInTypes, queryAsText } from './result-parsing.ts'
 
 /** How long a cancel request may take before the connection is destroyed, in milliseconds. */
 const cancelTimeoutMs = 1_000
@@ -91,7 +92,7 @@ export interface ClientState {
 export interface ConnectionOptions {
   /** The name of the database in error messages. */
   readonly name: string
-  /** The parsers for result values. By default, the `pg` client's own parsers are used. */
+  /** The parsers for result values. Default: `builtInTypes`. The parsers of the `pg` client are never used. */
   readonly types?: CustomTypesConfig | undefined
   /** The maximum number of prepared statements that a connection caches. Behind a pooler, no statements are cached. */
   readonly statementsMax: number
@@ -103,7 +104,7 @@ export class PostgresConnection {
   /** True if a query can be sent before the responses to earlier queries have arrived. */
   readonly pipelined: boolean
   readonly #name: string
-  readonly #types: CustomTypesConfig | undefined
+  readonly #types: CustomTypesConfig
   readonly #statementsMax: number
   readonly #state: ClientState
   readonly #onFinished: (connection: PostgresConnection) => void
@@ -123,7 +124,7 @@ export class PostgresConnection {
   #done = false
 
   constructor(
-    { name, types, statementsMax }: ConnectionOptions,
+    { name, types = builtInTypes, statementsMax }: ConnectionOptions,
     client: PoolClient,
     state: ClientState,
     onFinished: (connection: PostgresConnection) => void,
@@ -191,15 +192,13 @@ export class PostgresConnection {
 
   /** Runs several statements without parameters in one round trip. Execution stops at the first statement that fails. */
   async script(text: string, phase: QueryPhase, deadlineMs: number): Promise<Result[]> {
-    const results = await this.#runWithDeadline(text, phase, deadlineMs, () => this.#send({ text, types: this.#types }))
+    const results = await this.#runWithDeadline(text, phase, deadlineMs, () => queryAsText(this.client, { text, types: this.#types }))
     return Array.isArray(results) ? results : [results]
   }
 
   /** Runs one statement with parameters. */
   query(text: string, values: readonly unknown[], phase: QueryPhase, deadlineMs: number): Promise<Result> {
-    // Force the extended protocol even if there are no parameters, because that protocol accepts only a single statement.
-    const query = { text, values, types: this.#types, queryMode: 'extended' }
-    return this.#runWithDeadline(text, phase, deadlineMs, () => this.#send(query)) as Promise<Result>
+    return this.#runWithDeadline(text, phase, deadlineMs, () => this.#send(text, values)) as Promise<Result>
   }
 
   /**
@@ -279,7 +278,7 @@ export class PostgresConnection {
     try {
       for (const { text, values } of parts) {
         if (this.#tainted) throw cancelledError(this.#name)
-        results.push((await this.#send({ text, values, types: this.#types, queryMode: 'extended' })) as Result)
+        results.push(await this.#send(text, values))
       }
     } catch (error) {
       recordFailedStatement(error, parts[results.length])
@@ -288,8 +287,9 @@ export class PostgresConnection {
     return results
   }
 
-  #send(query: object): Promise<Result | Result[]> {
-    return this.client.query(query as never) as unknown as Promise<Result | Result[]>
+  #send(text: string, values: readonly unknown[]): Promise<Result> {
+    // Force the extended protocol even if there are no parameters, because that protocol accepts only a single statement.
+    return queryAsText(this.client, { text, values, types: this.#types, queryMode: 'extended' })
   }
 
   async #runWithDeadline(

@@ -181,6 +181,12 @@ export function isRefusedAsReadOnly(error: unknown): boolean {
   return sqlState(error) === '25006' && /^(?:PreventCommand|$)/.test(textFieldOf(error, 'routine'))
 }
 
+/** Returns a sentence that names the limit of the server that a statement has exceeded, or null for any other error. */
+function exceededLimit(code: string, message: string): string | null {
+  if (code === '54001') return 'The limit is max_stack_depth. Nest the expression or the function calls less deeply.'
+  return code === 'XX000' && message.startsWith('invalid memory alloc request size') ? 'A value or a row may have at most 1 GiB.' : null
+}
+
 /** Converts an error from the PostgreSQL database `name` to a `HeadraceError`. An existing `HeadraceError` is returned unchanged. */
 export function postgresError(name: string, error: unknown, phase: QueryPhase, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
@@ -195,6 +201,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
   const hint = serverHint === '' ? '' : ` Hint: ${serverHint}`
   const refusingTable = tableRefusedByPolicy(error)
   const rowSecurity = refusingTable === null ? null : rowSecurityMessages(refusingTable)
+  const limit = exceededLimit(code, summary)
   const make = (entry: ErrorCode, message: string): HeadraceError =>
     new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
       details: {
@@ -204,6 +211,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
         ...violationDetails(violatedNames(error, phase)),
         ...(lockedTable === undefined ? {} : { lockedTable }),
         ...(lockedRow === undefined ? {} : { lockedRow }),
+        ...(limit === null ? {} : { exceedsLimit: true }),
         ...(phase === 'connect' ? { connecting: true } : {}),
       },
       cause: error,
@@ -227,6 +235,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
     if (summary === 'Query read timeout') return make('engine-timeout', `did not answer ${phaseLabels[phase]} in time.`)
     return make('engine-unavailable', `cannot be reached for ${phaseLabels[phase]}: ${summary}.`)
   }
+  if (limit !== null) return make('sql-failed', `${summary}${at}. ${limit}`)
   if (isStalePlan(error)) return make('sql-conflict', `can no longer use a prepared statement: ${summary}${at}.`)
   if (isTypeChange(error, statement)) return make('sql-conflict', `has a column whose type has changed: ${summary}${at}.`)
   if (code === '22P02' && (statement?.startsWith(versionCheck) === true || isDefinitionChange(error, statement)))

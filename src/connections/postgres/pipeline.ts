@@ -10,8 +10,11 @@
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
 import type { Row } from '../../databases/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { isConnectionLost, type QueryPhase, OutdatedParameters } from './errors.ts'
 import type { PreparedStatements, StatementUse } from './prepared-statements.ts'
+import { describedParametersMax } from './size-limits.ts'
 
 export interface Result {
   readonly command: string
@@ -52,7 +55,7 @@ export function recordFailedStatement(error: unknown, part: PipelineStatement | 
 
 /** The subset of the `pg` connection object that this file uses. */
 interface Wire {
-  readonly stream: { cork(): void; uncork(): void }
+  readonly stream: { cork(): void; uncork(): void; destroy(error: Error): void }
   parse(message: { readonly name: string; readonly text: string }): void
   bind(message: { readonly statement: string; readonly values: readonly (string | Buffer | null)[] }): void
   describe(message: { readonly type: 'P' | 'S'; readonly name: string }): void
@@ -123,6 +126,11 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
   return class PipelineQuery extends Query {
     /** The number of statements in the pipeline that have succeeded so far. */
     completed = 0
+    /**
+     * Tracing libraries append a comment to the text of a query without a name. OpenTelemetry does so on a plain copy of
+     * the query, which is no longer a pipeline. An empty name prevents the copy, and `pg` treats it as no name.
+     */
+    readonly name = ''
     readonly #parts: readonly PipelineStatement[]
     readonly #uses: readonly StatementUse[]
     readonly #unused: readonly string[]
@@ -158,6 +166,12 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
         // evicted to make space for another.
         for (const name of this.#unused) wire.close({ type: 'S', name })
         wire.sync()
+      } catch (error) {
+        // `pg` does not catch this error, and may have called this method from a socket's listener. Destroying the socket
+        // discards the incomplete pipeline, which is still corked, and fails the query.
+        wire.stream.destroy(
+          new HeadraceError('sql-failed', `A statement could not be encoded for PostgreSQL: ${errorMessage(error)}`, { cause: error }),
+        )
       } finally {
         wire.stream.uncork()
       }
@@ -173,10 +187,12 @@ export async function sendPipeline(
   parts: readonly PipelineStatement[],
   prepared: PreparedStatements,
   statementsMax: number,
-  types: CustomTypesConfig | undefined,
+  types: CustomTypesConfig,
 ): Promise<Result[]> {
   const unused = prepared.unused
-  const uses = parts.map(({ text, cacheable, locks }) => prepared.use(text, cacheable ? statementsMax : 0, locks))
+  const uses = parts.map(({ text, values, cacheable, locks }) =>
+    prepared.use(text, cacheable && values.length <= describedParametersMax ? statementsMax : 0, locks),
+  )
   const closing = [...new Set([...unused, ...prepared.unused])]
   let reportedTypes: string | null = null
   try {

@@ -22,6 +22,7 @@ import { poolTimeoutMessage, postgresError } from './errors.ts'
 import { lookalikeOf, throwSetupError } from './lookalikes.ts'
 import { PlanGeneration, PreparedStatements } from './prepared-statements.ts'
 import { bytesReadBy, type ConnectionOptions, destroySocket, type ClientState, PostgresConnection, serverIsReadOnly } from './connection.ts'
+import { guardResultSize } from './size-limits.ts'
 import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 
 export interface PoolOptions extends ConnectionOptions {
@@ -244,6 +245,7 @@ export class ConnectionPool {
       const onBroken = (error?: Error): void => state.onBroken?.(error)
       client.on('error', onBroken)
       client.on('end', onBroken)
+      guardResultSize(name, client)
       clientStates.set(connectionIdentityOf(client), state)
       return state
     } catch (error) {

@@ -35,6 +35,18 @@ export const corruptVirtualTable = 267
 const virtualTableRemedy =
   ". The index of a virtual table does not match its content. Rebuild the index, as with the 'rebuild' command of FTS5."
 
+/** For each message about an exceeded limit, the text that states the limit or the remedy. See https://www.sqlite.org/limits.html */
+const limits = new Map([
+  [
+    'too many SQL variables',
+    '. The maximum is 32766 parameters. Split the statement, or use a method such as insertMany, which accepts any number of rows.',
+  ],
+  ['string or blob too big', '. The maximum size of a value or a row is 1000000000 bytes.'],
+  ['too many terms in compound SELECT', '. The maximum is 500 terms.'],
+  ['Expression tree is too large (maximum depth 1000)', '. Split the expression, or use IN in place of many ORs.'],
+  ['Recursion limit', '. The statement is nested too deeply for the parser.'],
+])
+
 function codeOf(primaryCode: number): ErrorCode {
   switch (primaryCode) {
     case primary.busy:
@@ -63,9 +75,14 @@ export function sqliteError(name: string, error: unknown, statement?: string): H
   const message = errorMessage(error)
   const extended = sqliteExtendedCode ?? errcode ?? messages[message] ?? 0
   const code = extended === corruptVirtualTable ? 'sql-failed' : codeOf(extended & 0xff)
-  const remedy = extended === corruptVirtualTable ? virtualTableRemedy : ''
+  const remedy = extended === corruptVirtualTable ? virtualTableRemedy : (limits.get(message) ?? '')
   const what = statement === undefined ? '' : ` in ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}`
-  const details = { database: name, sqliteCode: extended, ...violationDetails(violatedNames(extended, message)) }
+  const details = {
+    database: name,
+    sqliteCode: extended,
+    ...(limits.has(message) ? { exceedsLimit: true } : {}),
+    ...violationDetails(violatedNames(extended, message)),
+  }
   return new HeadraceError(code, `SQLite '${name}': ${message}${what}${remedy}`, { details, cause: error })
 }
 

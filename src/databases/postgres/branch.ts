@@ -453,7 +453,7 @@ export class PostgresBranch implements Branch {
       const all =
         earlierValues === undefined
           ? parts
-          : parts.toSpliced(-1, 0, ...earlierValues.map((each) => ({ text, values: each, cacheable: true, rows })))
+          : [...parts.slice(0, -1), ...earlierValues.map((each) => ({ text, values: each, cacheable: true, rows })), ...parts.slice(-1)]
       const message = zone === null ? all : [...all, zone]
       const result = (pipelined?.add(message) ?? this.#connection.sendPipeline(message, 'statement', this.#deadlineMs)).then((results) =>
         earlierValues === undefined

@@ -10,7 +10,7 @@ import type { Template } from './list-parameters.ts'
  * Matches placeholders. Also matches string literals, quoted identifiers and comments, so that a `?` or `$1` inside
  * them is not mistaken for a placeholder.
  */
-const tokenPattern = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|--[^\n]*|\/\*[\s\S]*?\*\/|\$(\d+)|\?/g
+const tokenPattern = /'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|\/\*[\s\S]*?\*\/|\$(\d+)|\?/g
 
 /**
  * Splits a compiled query into the form of a tagged template: the pieces of text between the values, and the values.
@@ -24,7 +24,7 @@ export function templateOf(query: CompiledQuery): Template<SqlParameter> {
   const isNumbered = tokens.some(([, number]) => number !== undefined)
   const placeholders = tokens.filter(([text, number]) => (isNumbered ? number !== undefined : text === '?'))
   const values = placeholders.map(([, number], position) => parameters[isNumbered ? Number(number) - 1 : position])
-  const placeholderCount = isNumbered ? Math.max(...placeholders.map(([, number]) => Number(number))) : placeholders.length
+  const placeholderCount = isNumbered ? placeholders.reduce((max, [, number]) => Math.max(max, Number(number)), 0) : placeholders.length
   if (placeholderCount !== parameters.length)
     throw new HeadraceError(
       'statement-refused',

@@ -10,6 +10,7 @@ import type { PoolClient } from 'pg'
 import { withScopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { isConnectionLost, isRefusedAsReadOnly, sqlState } from '../../connections/postgres/errors.ts'
 import { guardClientErrors, guardPoolErrors } from '../../connections/postgres/pool.ts'
+import { builtInTypes, isPgClient, queryAsText } from '../../connections/postgres/result-parsing.ts'
 import { tableRefusedByPolicy } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -62,10 +63,10 @@ export async function postgresFence(client: PostgresFenceClient, lease: Fenceabl
   const keys = [...lease.tokens.keys()].sort()
   try {
     if (!('getTransactionStatus' in client)) await client.query(requireTransactionSql)
-    const { rows } = await client.query(raiseTokensSql, [keys, keys.map((key) => lease.tokens.get(key))])
+    const { rows } = await query(client, raiseTokensSql, [keys, keys.map((key) => lease.tokens.get(key))])
     const [refused] = rows
     if (refused === undefined) return
-    const { rows: seen } = await client.query(readTokenSql, [refused['resource']])
+    const { rows: seen } = await query(client, readTokenSql, [refused['resource']])
     throw new FencedError(
       String(refused['resource']),
       Number(refused['token']),
@@ -81,6 +82,9 @@ export async function postgresFence(client: PostgresFenceClient, lease: Fenceabl
     )
   }
 }
+
+const query = (client: PostgresFenceClient, text: string, values: unknown[]): ReturnType<PostgresFenceClient['query']> =>
+  isPgClient(client) ? queryAsText(client, { text, values, types: builtInTypes }) : client.query(text, values)
 
 /** Returns true if the server's last response reported that no transaction is open. */
 const isOutsideTransaction = (client: object): boolean =>

@@ -132,7 +132,7 @@ function indexOfValue(value: string, commands: readonly Command[]): number {
     const texts = [JSON.stringify(column), `:${column},`, `:${column}}`]
     return commands.findIndex(({ entry }) => texts.some((text) => entry.input.includes(text)))
   })
-  return Math.max(...indexes)
+  return indexes.reduce((latest, index) => Math.max(latest, index))
 }
 
 const valueKey = ({ names, value }: Violation): string | null => (value === null ? null : `${names[0]} ${value}`)

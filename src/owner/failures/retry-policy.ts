@@ -4,6 +4,7 @@
  */
 import type { Limits } from '../../app/options.ts'
 import {
+  exceedsEngineLimit,
   isOutOfConnections,
   isDeadlock,
   isLockedAtCommit,
@@ -147,7 +148,7 @@ export interface RetryDecision {
 
 export function decideRetry(command: Command, error: unknown, limits: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): RetryDecision {
   const { definition } = command
-  const isPermanent = HeadraceError.is(error) && permanentCodes.includes(error.code)
+  const isPermanent = HeadraceError.is(error) && (permanentCodes.includes(error.code) || exceedsEngineLimit(error))
   // Home has already counted the attempts during which the process died.
   const attempts = command.entry.attempts + (isPermanent && error.code === 'handler-died' ? 0 : 1)
   const entry = { ...command.entry, attempts }

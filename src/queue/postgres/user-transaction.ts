@@ -14,6 +14,7 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf, textFieldOf } from '../../std/errors/thrown-values.ts'
 import { postgresError, sqlState } from '../../connections/postgres/errors.ts'
+import { builtInTypes, isPgClient, queryAsText } from '../../connections/postgres/result-parsing.ts'
 
 type Row = Readonly<Record<string, unknown>>
 type Values = readonly (string | number)[]
@@ -91,6 +92,7 @@ async function queryRow(client: AnyClient, text: string, values: Values): Promis
 }
 
 function send(client: AnyClient, text: string, values: Values): Promise<unknown> {
+  if (isPgClient(client)) return queryAsText(client, { text, values, types: builtInTypes })
   const replaceParameters = (by: (index: number) => string): string => text.replace(/\$(\d+)/g, (_, n) => by(Number(n) - 1))
   // Cast numbers to integer, because Prisma without a driver adapter sends them as bigint.
   const typed = (index: number): string => `$${index + 1}${typeof values[index] === 'number' ? '::integer' : ''}`

@@ -37,6 +37,7 @@ import { asInColumn, inColumnCollation, type KeyGroups, groupsOf, mayHaveDuplica
 import { withMoneyAsText } from './money.ts'
 import { statementText } from './raw-sql.ts'
 import { definitionChanged, sameType, typesCheck } from '../../../connections/postgres/errors.ts'
+import { withinSizeLimits } from '../../../connections/postgres/size-limits.ts'
 import { arrayOf, asText, toParameter } from './values.ts'
 
 export interface StatementResult {
@@ -86,7 +87,7 @@ export class DatabaseMethods {
   }
 
   sql(call: SqlCall): Statement {
-    return {
+    return withinSizeLimits(this.#name, () => ({
       text: statementText(partsForArrays(call), this.#name),
       values: call.values.map((value, index) => {
         const where = `parameter ${index + 1}`
@@ -94,12 +95,12 @@ export class DatabaseMethods {
       }),
       rows: true,
       read: readRows,
-    }
+    }))
   }
 
   /** Builds the statement for a call. `metadata` is the cached metadata of the call's table. */
   statement(call: TableCall, metadata: TableMetadata): Statement {
-    const statement = this.#unverified(withMoneyAsText(call, metadata), metadata)
+    const statement = withinSizeLimits(this.#name, () => this.#unverified(withMoneyAsText(call, metadata), metadata))
     if (statement.needsChecksum !== true && !dropsMicroseconds(call, metadata.types)) return statement
     const hasDomains = [...metadata.types.values()].some(({ domainModifier }) => domainModifier !== null)
     const checksum = definitionChecksum(`'${this.names.table(call.table).replaceAll("'", "''")}'::regclass`, hasDomains)

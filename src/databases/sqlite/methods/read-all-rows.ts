@@ -12,7 +12,7 @@ import type { Row } from '../../contract.ts'
 export type BindValue = string | number | bigint | null | Uint8Array
 
 /** Matches a semicolon that ends a statement. It also matches quoted text and comments, so that semicolons inside them are skipped. */
-export const semicolons = /'(?:[^']|'')*'|"(?:[^"]|"")*"|`(?:[^`]|``)*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
+export const semicolons = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
 
 /**
  * Returns all rows of a statement. If the statement fails, it is run again with a driver method whose errors have a
