@@ -1,13 +1,11 @@
 /** Loads an app's TypeScript or JavaScript file, and finds the app among its exports. */
 import { existsSync } from 'node:fs'
-import { createRequire } from 'node:module'
-import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
-import type { JitiOptions } from 'jiti'
+import { resolve } from 'node:path'
 import type { App } from '../app/contract.ts'
-import { entryFiles } from './package-info.ts'
+import { CompileError } from './loader/decorator-compiler.ts'
+import { importModule } from './loader/import-module.ts'
+import { explainMissingModule } from './loader/missing-module.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { claimFolder } from '../std/os/private-files.ts'
 import { errorMessage, fieldOf, isError, textFieldOf } from '../std/errors/thrown-values.ts'
 
 /** Returns the absolute path of a file. Throws 'file-missing' if the file does not exist. */
@@ -15,27 +13,6 @@ export function resolveExistingFile(file: string): string {
   const path = resolve(file)
   if (!existsSync(path)) throw new HeadraceError('file-missing', `There is no file ${path}.`)
   return path
-}
-
-/**
- * Imports a user's module. `headrace` and its subpaths resolve to the running copy, regardless of the version installed
- * next to the file, so the process loads only one copy of Headrace.
- */
-async function importModule(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
-  // With `import`, Node would first scan jiti's bundle for its exports, which takes four times as long as running it.
-  const { createJiti } = createRequire(import.meta.url)('jiti') as typeof import('jiti')
-  const jiti = createJiti(import.meta.url, { alias: entryFiles(), fsCache: cacheFolder(), interopDefault: false, ...options })
-  return jiti.import<Record<string, unknown>>(path)
-}
-
-/**
- * Returns a private folder for caching compiled code, or false to disable the cache. The default folder of jiti is
- * shared by all users of the machine, who could read the app or inject code into it.
- */
-function cacheFolder(): string | false {
-  if (/^(?:false|0)$/.test(process.env['JITI_FS_CACHE'] ?? process.env['JITI_CACHE'] ?? '')) return false
-  const folder = join(tmpdir(), `headrace-compiled-${process.geteuid?.() ?? 0}`)
-  return claimFolder(folder) && folder
 }
 
 /**
@@ -56,7 +33,7 @@ export async function importFile(file: string): Promise<Readonly<Record<string, 
     return await importModule(path)
   } catch (error) {
     if (HeadraceError.is(error)) throw new HeadraceError(error.code, `${file}: ${error.message}`)
-    throw new HeadraceError('file-failed', `${file} cannot be loaded: ${describeLoadError(error)}`)
+    throw new HeadraceError('file-failed', `${file} cannot be loaded: ${describeLoadError(error, path)}`)
   }
 }
 
@@ -93,18 +70,15 @@ function isApp(value: unknown): value is App {
 }
 
 /**
- * Formats a load error as its message plus the first stack frames in the user's code. If a package is missing, explains
- * how to install it.
+ * Formats a load error as its message plus the first stack frames in the user's code. If a module is missing, gives the
+ * remedy instead.
  */
-function describeLoadError(error: unknown): string {
+function describeLoadError(error: unknown, path: string): string {
   const message = errorMessage(error)
   if (!isError(error)) return message
-  const [, missing, subpath] = /^Cannot find (?:module|package) '((?:@[^/']+\/)?[^./'][^/']*)(\/)?/.exec(message) ?? []
-  // '@/db' and 'src/db' are path aliases, not packages. Suggesting `npm install` would make the user install an unrelated
-  // third-party package.
-  if (missing !== undefined && (/^(?:@$|[~#])/.test(missing) || (subpath !== undefined && existsSync(missing))))
-    return `${message.split('\n')[0]}. The paths and baseUrl of tsconfig.json are not supported. Import the module by a relative path.`
-  if (missing !== undefined) return `the package ${missing} is missing: npm install ${missing}`
+  if (error instanceof CompileError) return message
+  const explanation = explainMissingModule(message, path)
+  if (explanation !== null) return explanation
   const stackLines = textFieldOf(error, 'stack')
     .split('\n')
     .filter((line) => /^\s+at /.test(line) && !/node:|node_modules/.test(line))

@@ -4,6 +4,8 @@
  */
 import type { Command } from 'commander'
 import { resolveExistingFile, runProgram } from '../../process/app-file.ts'
+import { CompileError } from '../../process/loader/decorator-compiler.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { wrapAction, flushAndExit, reportError } from '../shell/subcommand-runner.ts'
 import { signalWhenOrphaned } from '../shell/shutdown-signals.ts'
 import { createTerminal, withTimes } from '../shell/terminal.ts'
@@ -22,8 +24,8 @@ Examples:
   headrace run --watch worker.ts
   headrace run import.ts orders.csv --dry-run
 
-Exit codes: the program's exit code; 2 if the file does not exist; 0 if a signal
-stops --watch.
+Exit codes: the program's exit code; 2 if the file does not exist or its
+decorators cannot be compiled; 0 if a signal stops --watch.
 `
 
 interface Flags {
@@ -52,7 +54,12 @@ export function addRun(program: Command): void {
       // Remove the CLI's listeners that ignore broken pipes. The user's program should get an error when its stdout or stderr is closed.
       for (const stream of [process.stdout, process.stderr]) stream.removeAllListeners('error')
       signalWhenOrphaned()
-      // Errors that the program throws are not caught here, so that Node.js prints them with their stack trace.
-      await runProgram(process.argv[1] as string)
+      try {
+        await runProgram(process.argv[1] as string)
+      } catch (error) {
+        // Errors that the program throws are passed on, so that Node.js prints them with their stack trace.
+        if (!(error instanceof CompileError)) throw error
+        await flushAndExit(reportError(withTimes(createTerminal(json === true)), new HeadraceError('file-failed', error.message)))
+      }
     })
 }

@@ -85,3 +85,12 @@ test('finds an import regardless of the text before and after its line', () => {
     { seed: 22 },
   )
 })
+
+test('follows path aliases, also after tsconfig.json gives an alias another target', () => {
+  const configFor = (folder: string): string => JSON.stringify({ compilerOptions: { paths: { '@/*': [`./${folder}/*`] } } })
+  const { write, changed } = project({ 'app.ts': "import '@/a'", 'tsconfig.json': configFor('old'), 'old/a.ts': '', 'newer/a.ts': '' })
+  write('old/a.ts', '// changed')
+  expect(changed()).toEqual(['old/a.ts'])
+  write('tsconfig.json', configFor('newer'))
+  expect(changed()).toEqual(expect.arrayContaining(['tsconfig.json', 'newer/a.ts']))
+})

@@ -1,7 +1,7 @@
 /**
  * Detects changes in a program's source files. The watched files are the entry file, its imports outside node_modules,
- * the .sql files that these files mention, and package.json, which changes when a package is installed. Files that the
- * program writes are not watched, so the program never triggers its own restart.
+ * the .sql files that these files mention, their tsconfig.json, and package.json, which changes when a package is
+ * installed. Files that the program writes are not watched, so the program never triggers its own restart.
  *
  * Imports are found by searching the source text, because a program that fails to load must also be watched. An import
  * inside a comment causes at worst an unnecessary restart.
@@ -13,6 +13,8 @@ import { readFileSync, realpathSync, statSync } from 'node:fs'
 import { dirname, resolve, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { createJiti } from 'jiti'
+import { matchPaths, resolveAlias } from '../../process/loader/path-aliases.ts'
+import { type Tsconfig, Tsconfigs } from '../../process/loader/tsconfig.ts'
 import { entryFiles } from '../../process/package-info.ts'
 
 /** The maximum number of watched files. The files that are closest to the entry file in the import graph take priority. */
@@ -37,7 +39,7 @@ interface SourceFile {
   /** A string that changes whenever the file is written. Empty if the file does not exist. */
   readonly fingerprint: string
   readonly dependencies: readonly string[]
-  /** True if the file has a relative import whose target does not exist yet. */
+  /** True if the file has a relative import or a path alias whose target does not exist yet. */
   readonly hasUnresolvedImports: boolean
 }
 
@@ -57,11 +59,16 @@ export class SourceFiles {
     const before = this.#known
     const known = new Map<string, SourceFile>()
     // A deleted file may have been renamed to another extension, so all imports must be resolved again.
-    const wasAnyRemoved = [...before].some(([file, { fingerprint }]) => fingerprint !== '' && fingerprintOf(file) === '')
+    // A changed tsconfig.json or package.json may give an alias another target, which has the same consequence.
+    const mustResolveAll = [...before].some(([file, { fingerprint }]) =>
+      file.endsWith('.json') ? fingerprintOf(file) !== fingerprint : fingerprint !== '' && fingerprintOf(file) === '',
+    )
+    const configs = new Tsconfigs()
     const files = new Set(this.#roots)
     for (const file of files) {
       const [stamp, old] = [fingerprintOf(file), before.get(file)]
-      const source = old?.fingerprint === stamp && !old.hasUnresolvedImports && !wasAnyRemoved ? old : this.#read(file, stamp)
+      const source =
+        old?.fingerprint === stamp && !old.hasUnresolvedImports && !mustResolveAll ? old : this.#read(file, stamp, configs.of(file))
       known.set(file, source)
       for (const next of source.dependencies) if (files.size < filesMax) files.add(next)
     }
@@ -71,18 +78,21 @@ export class SourceFiles {
     )
   }
 
-  #read(file: string, fingerprint: string): SourceFile {
+  #read(file: string, fingerprint: string, config: Tsconfig | null): SourceFile {
     const { imports, sql } = findReferences(readSourceText(file))
     const found = imports
       .filter((name) => !Object.hasOwn(this.#headraceEntries, name))
-      .map((name) => ({ name, file: this.#resolve(name, file) }))
+      .map((name) => ({ name, file: this.#resolve(name, file, config) }))
     return {
       fingerprint,
       dependencies: [
         ...found.flatMap((each) => each.file ?? []),
+        ...(file.endsWith('.json') ? [] : (config?.chain ?? [])),
         ...sql.flatMap((name) => [resolve(dirname(file), name), resolve(name)]),
       ].filter((each) => !each.includes(`${sep}node_modules${sep}`)),
-      hasUnresolvedImports: found.some((each) => each.file === null && each.name.startsWith('.')),
+      hasUnresolvedImports: found.some(
+        (each) => each.file === null && (/^[.#]/.test(each.name) || matchPaths(each.name, config?.options ?? {}) !== null),
+      ),
     }
   }
 
@@ -90,8 +100,10 @@ export class SourceFiles {
    * Resolves an import to a file in the same way as the module loader. Symbolic links are followed, so a package of the
    * same workspace resolves to a path outside node_modules.
    */
-  #resolve(name: string, from: string): string | null {
+  #resolve(name: string, from: string, config: Tsconfig | null): string | null {
     try {
+      const aliased = resolveAlias(name, from, config, 'import')
+      if (aliased !== null) return realpathSync(aliased)
       return realpathSync(fileURLToPath(this.#jiti.esmResolve(name, { parentURL: pathToFileURL(from).href })))
     } catch {
       return null

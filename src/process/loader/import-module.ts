@@ -1,0 +1,127 @@
+/**
+ * Imports a user's TypeScript or JavaScript module with jiti. By itself, jiti knows no path aliases, and treats every
+ * decorator as a legacy decorator. So each file takes these steps:
+ *
+ * 1. If the file has decorators, the project's TypeScript compiler turns it into JavaScript.
+ * 2. jiti removes the types and rewrites the imports, and caches the result.
+ * 3. If the file may use aliases, its import functions are replaced with functions that resolve aliases. This happens
+ *    at run time, so that the cached code does not depend on tsconfig.json or on which files exist.
+ */
+import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import type { Jiti, JitiOptions, TransformOptions } from 'jiti'
+import { claimFolder } from '../../std/os/private-files.ts'
+import { entryFiles } from '../package-info.ts'
+import { CompileError, DecoratorCompiler } from './decorator-compiler.ts'
+import { type ImportKind, resolveAlias } from './path-aliases.ts'
+import { Tsconfigs } from './tsconfig.ts'
+
+/** The name under which compiled code imports the function that adds aliases to its import functions. */
+const aliasesModule = 'headrace:aliases'
+
+/**
+ * Imports a user's module. `headrace` and its subpaths resolve to the running copy, regardless of the version installed
+ * next to the file, so the process loads only one copy of Headrace.
+ */
+export async function importModule(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
+  // With `import`, Node would first scan jiti's bundle for its exports, which takes four times as long as running it.
+  const { createJiti } = createRequire(import.meta.url)('jiti') as typeof import('jiti')
+  const [entries, configs, cache] = [entryFiles(), new Tsconfigs(), cacheFolder()]
+  const shared = { interopDefault: false, ...options }
+  // Earlier releases cached code in which decorators were skipped. The subfolder keeps that code from being used.
+  const stripper = createJiti(import.meta.url, { ...shared, fsCache: cache && join(cache, '2') })
+  const decorators = new DecoratorCompiler(path, cache)
+
+  const addAliases = (importer: string, require: Jiti, load: Jiti['import'], resolveUrl: Jiti['esmResolve']): unknown[] => {
+    const aliased =
+      <Call extends (name: string, ...rest: never[]) => unknown>(call: Call, kind: ImportKind) =>
+      (name: unknown, ...rest: never[]) => {
+        const text = String(name)
+        return call((Object.hasOwn(entries, text) ? null : resolveAlias(text, importer, configs.of(importer), kind)) ?? text, ...rest)
+      }
+    const resolve = Object.assign(aliased(require.resolve, 'require'), require.resolve)
+    return [Object.assign(aliased(require, 'require'), require, { resolve }), aliased(load, 'import'), aliased(resolveUrl, 'import')]
+  }
+
+  const transform = (file: TransformOptions): { code: string } => {
+    const code = compile(file, stripper, decorators, configs)
+    const { paths, baseUrl } = configs.of(file.filename ?? path)?.options ?? {}
+    if (!paths && !baseUrl && !/["'`]#/.test(file.source)) return { code }
+    const functions = 'require, jitiImport, jitiESMResolve'
+    const replaced = `require('${aliasesModule}').addAliases(__filename, ${functions})`
+    return { code: `return (${file.async === true ? 'async ' : ''}(${functions}) => { ${code}\n})(...${replaced})` }
+  }
+
+  const virtualModules = { [aliasesModule]: { addAliases } }
+  const jiti = createJiti(import.meta.url, { ...shared, alias: entries, fsCache: false, transform, virtualModules })
+  return jiti.import<Record<string, unknown>>(path)
+}
+
+/** Returns the code that jiti runs for a file. Throws a `CompileError` if the file's decorators cannot be compiled correctly. */
+function compile(file: TransformOptions, stripper: Jiti, decorators: DecoratorCompiler, configs: Tsconfigs): string {
+  const { filename = '', source } = file
+  if (file.ts !== true || !source.includes('@')) return stripper.transform(file)
+  const config = configs.of(filename)
+  const fromJavaScript = (code: string): string => stripper.transform({ ...file, source: code, ts: false })
+  const cached = config && decorators.cached(filename, source, config)
+  if (cached !== null) return fromJavaScript(cached)
+
+  const undecorated = stripper.transform({ ...file, babel: { plugins: [refuseDecorators(() => true)] } })
+  // The parser of jiti rejects some of the syntax of standard decorators before it calls any plugin.
+  const hasDecorators =
+    isFailure(undecorated) && (undecorated.includes(decoratorFound) || /(?:^|\bexport|\bdefault|\{)\s*@[\w$(]/m.test(source))
+  if (!hasDecorators) return undecorated
+
+  if (config === null)
+    throw new CompileError(
+      `${filename} has decorators, but no tsconfig.json says which kind. Add the project's tsconfig.json. For legacy decorators, it must set experimentalDecorators.`,
+    )
+  const compiled = config.problem === null ? decorators.compile(filename, source, config) : null
+  if (compiled !== null) return fromJavaScript(compiled)
+
+  // Without a compiler, jiti can still apply legacy decorators to classes, methods and parameters. The added line gives
+  // this result its own cache key, so that the next start looks for a compiler again.
+  if (config.options.experimentalDecorators === true) {
+    const plugins = [refuseDecorators((decorated) => decorated.endsWith('Property'))]
+    const legacy = stripper.transform({ ...file, source: `${source}\n// legacy decorators`, babel: { plugins } })
+    if (!isFailure(legacy)) return legacy
+  }
+  throw new CompileError(
+    config.problem === null
+      ? `${filename} has decorators, which need the TypeScript compiler: npm install @typescript/typescript6. The package typescript also works, up to version 6.`
+      : `${filename} has decorators, whose meaning depends on tsconfig.json, but ${config.problem}. Correct or install that file.`,
+  )
+}
+
+const decoratorFound = 'HEADRACE_DECORATOR_FOUND'
+
+/** jiti reports a file that it cannot compile as code that sets this export. It does not cache such code. */
+const isFailure = (code: string): boolean => code.startsWith('exports.__JITI_ERROR__')
+
+interface BabelNode {
+  readonly type: string
+  readonly decorators?: readonly unknown[] | null
+}
+
+/** Returns a Babel plugin that fails before any other plugin runs, if the file has a decorator on a refused type of node. */
+function refuseDecorators(
+  isRefused: (nodeType: string) => boolean,
+): (babel: { types: { traverseFast(root: BabelNode, visit: (node: BabelNode) => void): void } }) => object {
+  return ({ types }) => ({
+    pre: ({ ast }: { ast: BabelNode }) =>
+      types.traverseFast(ast, ({ type, decorators }) => {
+        if ((decorators?.length ?? 0) > 0 && isRefused(type) && type !== 'TSParameterProperty') throw new Error(decoratorFound)
+      }),
+  })
+}
+
+/**
+ * Returns a private folder for caching compiled code, or false to disable the cache. The default folder of jiti is
+ * shared by all users of the machine, who could read the app or inject code into it.
+ */
+function cacheFolder(): string | false {
+  if (/^(?:false|0)$/.test(process.env['JITI_FS_CACHE'] ?? process.env['JITI_CACHE'] ?? '')) return false
+  const folder = join(tmpdir(), `headrace-compiled-${process.geteuid?.() ?? 0}`)
+  return claimFolder(folder) && folder
+}
