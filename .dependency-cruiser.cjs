@@ -14,6 +14,7 @@ const mayImport = {
   connections: [],
 
   databases: ['connections'],
+  orm: ['databases'],
   lock: ['connections'],
   cache: ['connections', 'models'],
   'command-log': ['connections'],
@@ -36,7 +37,7 @@ const mayImport = {
   balance: ['connections', 'admin'],
   'dev-servers': ['connections', 'command-log'],
   testing: ['connections', 'databases', 'lock', 'queue', 'transaction', 'app', 'home', 'process', 'dev-servers'],
-  entries: ['connections', 'databases', 'lock', 'cache', 'queue', 'command-log', 'transaction', 'observe', 'testing'],
+  entries: ['connections', 'databases', 'orm', 'lock', 'cache', 'queue', 'command-log', 'transaction', 'observe', 'testing'],
 }
 
 const folders = Object.keys(mayImport)

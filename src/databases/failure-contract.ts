@@ -3,7 +3,7 @@
  * command is at fault, or the data of a statement.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
-import { textFieldOf } from '../std/errors/thrown-values.ts'
+import { fieldOf, textFieldOf } from '../std/errors/thrown-values.ts'
 import type { Database } from './contract.ts'
 
 /**
@@ -30,6 +30,23 @@ export const failedCalls = new WeakMap<HeadraceError, HandlerCall>()
  * error, although the statement was never sent.
  */
 export const failedBegins = new WeakSet<HeadraceError>()
+
+/**
+ * Maps the error that an ORM received for a failed statement to Headrace's error. `record` makes the failure a vote to
+ * abort, which it is not yet if the statement ran inside a savepoint of the ORM.
+ */
+export const ormFailures = new WeakMap<object, { readonly error: HeadraceError; record(): Promise<void> }>()
+
+/**
+ * If a handler or a query threw an ORM's error for a failed statement, records that failure and returns Headrace's
+ * error. Returns any other value unchanged. The value is wrapped, because a promise cannot resolve with a thenable.
+ */
+export async function unwrapOrmError(thrown: unknown): Promise<{ readonly error: unknown }> {
+  // Drizzle wraps the driver's error.
+  const failure = ormFailures.get(thrown as object) ?? ormFailures.get(fieldOf(thrown, 'cause') as object)
+  await failure?.record()
+  return failure ?? { error: thrown }
+}
 
 /**
  * Returns true if the server refused a new connection because of the account or the database. A statement can fail with

@@ -31,6 +31,9 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   kafka: { parts: [], packages: [] },
   rocketmq: { parts: [], packages: ['rocketmq-client-nodejs'] },
   memcached: { parts: ['cache'], packages: ['memcache-client'] },
+  // The ORM entry points load the driver of an engine only at the first statement.
+  drizzle: { parts: [], packages: ['drizzle-orm'] },
+  kysely: { parts: [], packages: ['kysely'] },
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // The testing entry point runs a whole app, so it may load every part.
   testing: { parts, packages: [] },

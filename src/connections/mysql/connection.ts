@@ -14,7 +14,7 @@ import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { transientReadOnlyError } from '../read-only-server.ts'
 import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './errors.ts'
-import { execute, query, type Result, rowsOf } from './results.ts'
+import { type execute, query, type Result, rowsOf } from './results.ts'
 
 /** How long an interrupted statement may take to stop before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
@@ -28,11 +28,8 @@ export interface RunOptions {
   readonly shape?: string
   /** True if the statement reads or writes Headrace's own tables. */
   readonly own?: boolean
-  /**
-   * If true, the text is sent as a prepared statement through `execute` in `results.ts`. It must be a single statement,
-   * so no XA START can be prepended.
-   */
-  readonly prepared?: boolean
+  /** The function that sends the text and reads the result. Default: `query` in `results.ts`. */
+  readonly send?: typeof execute
   /**
    * If false, a timeout closes the connection instead of sending KILL QUERY. This is for commits, because an
    * interrupted commit could report an ambiguous result.
@@ -224,7 +221,7 @@ export class Connection {
       }
       this.#interrupt = interrupt
       this.#abandonStatement = abandon
-      const running = (options.prepared === true ? execute : query)(coreOf(this.client), text)
+      const running = (options.send ?? query)(coreOf(this.client), text)
       running.then(
         (results) => {
           if (interruption !== null) return

@@ -7,6 +7,7 @@
  */
 import type { FieldPacket, QueryOptions, ResultSetHeader } from 'mysql2/promise'
 import type { Row, SqlValue } from '../../databases/contract.ts'
+import { distinctNames } from '../../std/text/distinct-names.ts'
 import type { CoreConnection } from './driver.ts'
 
 /** The options for reading the result of every statement. They override the pool's own settings. */
@@ -104,17 +105,25 @@ function converterOf(field: FieldPacket): Convert | null {
 }
 
 /** Sends one or more statements, and returns one result per statement. Throws the errors of `mysql2` unchanged. */
-export function query(connection: CoreConnection, sql: string): Promise<Result[]> {
+export function query(connection: CoreConnection, sql: string, onFields = readDoublesAsText): Promise<Result[]> {
   return new Promise<[results: unknown, fields: unknown]>((resolve, reject) => {
-    connection
-      .query({ sql, ...readOptions }, (error, ...response) => (error ? reject(error) : resolve(response)))
-      ?.on('fields', readDoublesAsText)
+    connection.query({ sql, ...readOptions }, (error, ...response) => (error ? reject(error) : resolve(response)))?.on('fields', onFields)
   }).then(([results, fields]) => resultsOf(results, fields))
+}
+
+/** Like `query`, but a row contains every column, even if several columns have the same name. */
+export function queryAllColumns(connection: CoreConnection, sql: string): Promise<Result[]> {
+  return query(connection, sql, (fields = []) => {
+    const names = distinctNames(fields.map(({ name }) => name))
+    for (const [index, field] of fields.entries()) field.name = names[index] as string
+    readDoublesAsText(fields)
+  })
 }
 
 /**
  * Runs one statement as a prepared statement, so that the server sends numbers exactly as they are stored. The rows are
- * returned as `mysql2` provides them, without conversion.
+ * returned as `mysql2` provides them, without conversion. The text must be a single statement, so no XA START can be
+ * prepended.
  */
 export function execute(connection: CoreConnection, sql: string): Promise<Result[]> {
   const options = { sql, ...readOptions }

@@ -98,6 +98,9 @@ export interface ConnectionOptions {
   readonly statementsMax: number
 }
 
+/** The query options with which `pg` returns each row as an array of unparsed values. */
+const textRows = { rowMode: 'array', types: { getTypeParser: () => String } }
+
 export class PostgresConnection {
   /** The underlying `pg` client. */
   readonly client: PoolClient
@@ -276,9 +279,9 @@ export class PostgresConnection {
   async #sendOneByOne(parts: readonly PipelineStatement[]): Promise<Result[]> {
     const results: Result[] = []
     try {
-      for (const { text, values } of parts) {
+      for (const { text, values, rows } of parts) {
         if (this.#tainted) throw cancelledError(this.#name)
-        results.push(await this.#send(text, values))
+        results.push(await this.#send(text, values, rows === 'text' ? textRows : {}))
       }
     } catch (error) {
       recordFailedStatement(error, parts[results.length])
@@ -287,9 +290,9 @@ export class PostgresConnection {
     return results
   }
 
-  #send(text: string, values: readonly unknown[]): Promise<Result> {
+  #send(text: string, values: readonly unknown[], format = {}): Promise<Result> {
     // Force the extended protocol even if there are no parameters, because that protocol accepts only a single statement.
-    return queryAsText(this.client, { text, values, types: this.#types, queryMode: 'extended' })
+    return queryAsText(this.client, { text, values, types: this.#types, queryMode: 'extended', ...format })
   }
 
   async #runWithDeadline(

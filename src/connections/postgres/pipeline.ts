@@ -20,6 +20,7 @@ export interface Result {
   readonly command: string
   readonly rowCount: number | null
   readonly rows: Row[]
+  readonly fields?: readonly { readonly name: string; readonly dataTypeID: number }[]
 }
 
 export const noResult: Result = { rows: [], rowCount: 0, command: '' }
@@ -29,8 +30,8 @@ export interface PipelineStatement {
   readonly values: readonly (string | Buffer | null)[]
   /** True if the connection may cache this statement as a prepared statement. False if the SQL text contains literal values. */
   readonly cacheable: boolean
-  /** True if the statement may return rows. */
-  readonly rows: boolean
+  /** True if the statement may return rows. With 'text', each row is an array of unparsed values. */
+  readonly rows: boolean | 'text'
   /**
    * A token for the locks that the transaction holds: it stays the same object until the transaction releases a lock.
    * When the token changes, the parameter types of the prepared statement are checked again. Set only for a statement
@@ -95,7 +96,13 @@ type QueryClass = new (
   text: string,
   values: undefined,
   callback: Done,
-) => { readonly _result: { _types: unknown }; submit(wire: Wire): Error | null; handleCommandComplete(message: unknown, wire: Wire): void }
+) => {
+  readonly _result: { _types: unknown; addRow(row: unknown): void }
+  submit(wire: Wire): Error | null
+  handleDataRow(message: DataRow): void
+  handleCommandComplete(message: unknown, wire: Wire): void
+}
+type DataRow = { readonly fields: readonly (string | null)[] }
 type PipelineQueryClass = new (
   parts: readonly PipelineStatement[],
   uses: readonly StatementUse[],
@@ -141,6 +148,11 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
       this.#parts = parts
       this.#uses = uses
       this.#unused = unused
+    }
+
+    override handleDataRow(message: DataRow): void {
+      if (this.#parts[this.completed]?.rows === 'text') this._result.addRow(message.fields)
+      else super.handleDataRow(message)
     }
 
     override handleCommandComplete(message: unknown, wire: Wire): void {

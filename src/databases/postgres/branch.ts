@@ -18,7 +18,8 @@ import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
-import { databaseOf, type MethodCall } from '../sql/database-method-calls.ts'
+import { databaseOf, type MethodCall, type SqlCall } from '../sql/database-method-calls.ts'
+import { recoverInSavepoint } from '../sql/orm-statements.ts'
 import { scopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { epochOutdatedError } from '../sql/system-tables.ts'
@@ -403,7 +404,7 @@ export class PostgresBranch implements Branch {
   }
 
   #run(call: MethodCall): Promise<Row[] | number> {
-    if (call.method === 'sql') return this.#send(!isPlainRead(call.parts), async () => this.#methods.sql(call))
+    if (call.method === 'sql') return this.#runSql(call)
     const { table } = call
     const columns = 'rows' in call ? Object.keys(call.rows[0] ?? {}) : [call.column]
     return this.#send(
@@ -414,6 +415,15 @@ export class PostgresBranch implements Branch {
       },
       table,
     )
+  }
+
+  #runSql(call: SqlCall): Promise<Row[] | number> {
+    const { orm } = call
+    return this.#send(!isPlainRead(call.parts), async () => {
+      const statement = this.#methods.sql(call)
+      if (orm?.savepoint === 'rollback') this.#lockToken = {}
+      return orm?.recover === undefined ? statement : { ...statement, recover: (error) => recoverInSavepoint(orm, error) }
+    })
   }
 
   async #control(...texts: string[]): Promise<void> {
@@ -473,6 +483,7 @@ export class PostgresBranch implements Branch {
         try {
           return statement.read(await result)
         } catch (error) {
+          if (statement.recover?.(error) === true) return []
           throw statement.mapError?.(error) ?? error
         }
       })

@@ -34,11 +34,11 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   /** Runs one read. Returns null if the server has become read-only, in which case the caller must retry on another connection. */
   async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
     const columns = 'column' in call ? [call.column] : []
-    const { text, values, read } =
+    const { text, values, rows, read } =
       call.method === 'sql'
         ? methods.sql(call)
         : methods.statement(call, await catalog.get(methods.names.table(call.table), columns, connection, deadlineMs))
-    const results = await connection.read([{ text, values, cacheable: false, rows: true }], 'read', deadlineMs)
+    const results = await connection.read([{ text, values, cacheable: false, rows }], 'read', deadlineMs)
     return results === null ? null : read(results[0] ?? noResult)
   }
 

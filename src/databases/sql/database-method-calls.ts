@@ -7,7 +7,9 @@ import { keyText } from './row-key-string.ts'
 import type { Template } from './list-parameters.ts'
 import { inInputOrder } from './returning.ts'
 import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from './database-method-options.ts'
+import type { OrmOptions, OrmQuery } from '../orm-contract.ts'
 import type {
+  CompiledQuery,
   Database,
   InsertOptions,
   ReadDatabase,
@@ -27,6 +29,10 @@ export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
 
 export interface SqlCall extends Template<SqlParameter> {
   readonly method: 'sql'
+  /** Set if the statement comes from an ORM client. */
+  readonly orm?: OrmOptions
+  /** True if a query builder wrote the statement, so that the app cannot choose how a list is placed. */
+  readonly isCompiled?: boolean
 }
 
 /**
@@ -51,7 +57,9 @@ type RunCall = (call: MethodCall) => Promise<readonly Row[] | number>
 
 /** Creates a read-only database API that passes each call to `run`. */
 export function readerOf(run: RunCall): ReadDatabase {
-  return readMethodsOf(run, false)
+  // A query writes nothing and has no vote, so an ORM's savepoints and recorded failures have no effect.
+  const hasNoEffect = (call: MethodCall): boolean => call.method === 'sql' && (call.orm?.savepoint ?? call.orm?.failure) !== undefined
+  return readMethodsOf((call) => (hasNoEffect(call) ? Promise.resolve([]) : run(call)), false)
 }
 
 /** Creates the read-write database API of a transaction, which passes each call to `run`. */
@@ -93,7 +101,7 @@ function runReturning(run: RunCall, call: Extract<MethodCall, { rows: unknown }>
 function readMethodsOf(run: RunCall, lock: boolean): ReadDatabase {
   return {
     sql: (parts, ...values) => allowUnawaited(run({ method: 'sql', parts, values })) as Promise<never>,
-    run: (query) => allowUnawaited((async () => run({ method: 'sql', ...templateOf(query) }))()) as Promise<never>,
+    run: (query) => allowUnawaited((async () => run(compiledCallOf(query)))()) as Promise<never>,
     selectIn: (table, column, values, selectOptions = {}) => {
       checkSelectOptions(selectOptions)
       if (values.length === 0) return Promise.resolve([])
@@ -105,6 +113,14 @@ function readMethodsOf(run: RunCall, lock: boolean): ReadDatabase {
       return allowUnawaited(run(call)) as Promise<never>
     },
   }
+}
+
+function compiledCallOf(query: CompiledQuery | OrmQuery): SqlCall {
+  if (!('orm' in query)) return { method: 'sql', isCompiled: true, ...templateOf(query) }
+  const { sql, params, orm } = query
+  // PostgreSQL gets the text unchanged, because a placeholder that occurs twice must remain one parameter.
+  const { parts, values } = orm.engine === 'postgres' ? { parts: [sql], values: params as SqlValue[] } : templateOf(query)
+  return { method: 'sql', parts, values, orm }
 }
 
 const listOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)

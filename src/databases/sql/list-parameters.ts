@@ -64,15 +64,15 @@ export function expandLists(template: Template<SqlParameter>, { empty, pads = fa
 
 /**
  * Rewrites the template's text for an engine that binds a list as an array: IN becomes ANY, and NOT IN becomes ALL.
- * Throws 'sql-failed' if a list is misplaced or too long.
+ * Throws 'sql-failed' if a list is misplaced or too long. If `allowsAnyPosition` is true, no list is misplaced.
  */
-export function partsForArrays({ parts, values }: Template<SqlParameter>): readonly string[] {
+export function partsForArrays({ parts, values }: Template<SqlParameter>, allowsAnyPosition = false): readonly string[] {
   if (!values.some(isList)) return parts
   checkLengths(values)
   return parts.map((part, position) => {
     if (!isList(values[position] ?? null)) return part
     if (isSoleInOperand(parts, position)) return part.replace(inOpeningPattern, (_, not) => (not === undefined ? ' = any(' : ' <> all('))
-    if (beforeArrayPattern.test(part) || afterArrayPattern.test(parts[position + 1] ?? '')) return part
+    if (allowsAnyPosition || beforeArrayPattern.test(part) || afterArrayPattern.test(parts[position + 1] ?? '')) return part
     throw misplacedListError(position, ` To use it as an array, cast it: "\${tags}::text[]".`)
   })
 }

@@ -11,7 +11,7 @@ import type { Limits } from '../../app/options.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { checkKey } from '../../cache/options.ts'
 import type { Database } from '../../databases/contract.ts'
-import type { Violation } from '../../databases/failure-contract.ts'
+import { unwrapOrmError, type Violation } from '../../databases/failure-contract.ts'
 import type { Batch, StoredEvent, StoredOutcome } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
@@ -187,7 +187,8 @@ export async function callHandler<T>(
   attempt.heartbeats.alive(timeoutMs)
   try {
     return await withUserCodeTimeout(`${name} of command '${commands[0]?.entry.command}'`, timeoutMs, handler)
-  } catch (error) {
+  } catch (thrown) {
+    const { error } = await unwrapOrmError(thrown)
     attempt.contention.recordIfConflict(attempt.batch.failure, commands)
     throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new HandlerFailed(error)
   }

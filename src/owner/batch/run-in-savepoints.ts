@@ -1,7 +1,7 @@
 /** Calls `run` for one command at a time, each inside a savepoint, so that a command that rejects or throws can be rolled back alone. */
 import type { Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
-import { violationOf } from '../../databases/failure-contract.ts'
+import { unwrapOrmError, violationOf } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { validateDecision } from './validate-handler-result.ts'
 import { type ClosableHandles, createClosableHandles } from './closable-database-handles.ts'
@@ -49,8 +49,11 @@ export async function runInSavepoints(
       recordDecision(attempt, command, submission, decision)
       if (!decision.accepted) closeHandles()
       await (decision.accepted ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
-    } catch (error) {
+    } catch (thrown) {
+      // This call records the failure through the handles, so it must start before they are closed.
+      const unwrapped = unwrapOrmError(thrown)
       closeHandles()
+      const { error } = await unwrapped
       const backedOff = contention.recordIfConflict(batch.failure, [command])
       // The batch's first command found a row locked. No work has been done yet, so restart the batch and let it wait for the row
       // lock. Otherwise every command would fail to lock the same row.

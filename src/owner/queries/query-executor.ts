@@ -3,6 +3,7 @@ import type { Identity } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
 import { validateInput, validateCaller } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
+import { unwrapOrmError } from '../../databases/failure-contract.ts'
 import type { Readers } from '../../home/contract.ts'
 import type { QueryLoader } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -36,7 +37,7 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
           'query-timeout',
         )
       } catch (error) {
-        throw failed('failed', error)
+        throw failed('failed', (await unwrapOrmError(error)).error)
       }
       try {
         return JSON.stringify(result) ?? 'null'

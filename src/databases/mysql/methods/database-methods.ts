@@ -5,6 +5,7 @@
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/database-method-calls.ts'
+import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { positionsOf } from '../../sql/returning.ts'
 import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { keySignatureOf, quoted, type TableMetadata } from '../catalog/table-metadata.ts'
@@ -16,8 +17,9 @@ import { areDistinct, type Column, keyConstant, isLossyFloat, keyLiteral, valueL
 import { restoreFloatPrecision, hasLossyFloats, shortestFloat } from './floats.ts'
 import { type Assignments, insert, insertIgnoringDuplicates, type StatementSender, type LiteralRows, upsert } from './inserts.ts'
 import { insertReturning, readByKey, type ReturningContext } from './returning.ts'
+import { runForOrm } from './orm-statements.ts'
 import { statementOf } from './raw-sql.ts'
-import { changedRows, matchedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
+import { changedRows, matchedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import type { Quote } from './values.ts'
 
 /** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
@@ -132,12 +134,22 @@ class MethodExecution implements StatementSender {
     return this.#connection.foundRows
   }
 
-  async sql({ parts, values }: SqlCall): Promise<Row[]> {
+  async sql({ parts, values, orm: anyOrm }: SqlCall): Promise<Row[]> {
+    const orm = anyOrm === undefined ? undefined : ormOptionsFor('mysql', anyOrm, this.#options.name)
+    if (orm?.savepoint !== undefined) {
+      await this.#connection.run(parts.join(''), this.#run)
+      if (orm.savepoint === 'rollback') this.#metadataCheck.invalidate()
+      return []
+    }
     const statement = statementOf(parts, values, this.#options.name, this.#options.quote, this.#connection.state.sqlMode)
     if (statement.changedTable !== null) await this.#options.catalog.getWritable(statement.changedTable, [], this.#connection, this.#run)
     if (!statement.isPlainRead) this.#options.onWrite()
     const options = { ...this.#run, shape: statement.shape }
-    const rows = rowsOf((await this.#connection.run(statement.text, options))[0])
+    if (orm !== undefined) {
+      await runForOrm(this.#connection, statement, orm, options)
+      return []
+    }
+    const rows = rowsOf((await this.#connection.run(statement.text, { ...options, send: queryAllColumns }))[0])
     if (hasLossyFloats(rows) && statement.isRepeatable()) await restoreFloatPrecision(rows, this.#connection, statement.text, options)
     return rows
   }

@@ -4,7 +4,7 @@
  * rewritten, so it is run a second time as a prepared statement.
  */
 import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
-import { rowsOf, shortFloatsOf } from '../../../connections/mysql/results.ts'
+import { execute, rowsOf, shortFloatsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row, SqlValue } from '../../contract.ts'
 
@@ -20,7 +20,7 @@ export const hasLossyFloats = (rows: Row[]): boolean => shortFloatsOf(rows).some
 export async function restoreFloatPrecision(rows: Row[], connection: Connection, text: string, options: RunOptions): Promise<void> {
   let rereadRows: Row[]
   try {
-    rereadRows = rowsOf((await connection.run(text, { ...options, prepared: true }))[0])
+    rereadRows = rowsOf((await connection.run(text, { ...options, send: execute }))[0])
   } catch (error) {
     // The server may not support prepared statements, or may be unable to prepare this statement.
     if (HeadraceError.is(error) && error.code === 'sql-failed') return

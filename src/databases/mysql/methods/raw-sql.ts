@@ -18,6 +18,8 @@ export interface Statement {
   readonly text: string
   /** The statement with question marks in place of the values, for error messages. */
   readonly shape: string
+  /** The statement without comments and the contents of strings. */
+  readonly words: string
   /** True if the statement only reads: it takes no locks that block other sessions, and calls no function that might write. */
   readonly isPlainRead: boolean
   /** Returns true if the statement is safe to run twice, because it is a plain read or a locking read. */
@@ -70,6 +72,7 @@ export function statementOf(
   return {
     text,
     shape,
+    words,
     isPlainRead: onlyReads(words),
     isRepeatable: () => onlyReads(words.replace(lockingClause, '')),
     changedTable: changedTable(words),

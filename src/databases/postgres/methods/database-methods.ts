@@ -25,7 +25,6 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { isDate } from '../../../std/date.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import type { InternalInsertOptions, SqlCall, TableCall, InternalUpsertOptions } from '../../sql/database-method-calls.ts'
-import { isList, partsForArrays } from '../../sql/list-parameters.ts'
 import { microsecondsOf } from '../../sql/precise-dates.ts'
 import { assertAllReturned, positionsColumn, positionsOf } from '../../sql/returning.ts'
 import { changedColumns, nonKeyColumns, columnsOf, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
@@ -35,10 +34,10 @@ import { numberOf, oneByOne, type Runs, splitIntoRuns } from './repeated-keys.ts
 import { bothInIndexSql, outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf, quoted } from './partial-indexes.ts'
 import { asInColumn, inColumnCollation, type KeyGroups, groupsOf, mayHaveDuplicateKeys, collateClause } from './duplicate-keys.ts'
 import { withMoneyAsText } from './money.ts'
-import { statementText } from './raw-sql.ts'
+import { rawStatement } from './raw-sql.ts'
 import { definitionChanged, sameType, typesCheck } from '../../../connections/postgres/errors.ts'
 import { withinSizeLimits } from '../../../connections/postgres/size-limits.ts'
-import { arrayOf, asText, toParameter } from './values.ts'
+import { arrayOf, asText } from './values.ts'
 
 export interface StatementResult {
   readonly rows: Row[]
@@ -55,12 +54,14 @@ export interface Statement {
   readonly earlierValues?: readonly Statement['values'][]
   /** True if the statement is correct only while the table's cached constraints and generated columns are current. */
   readonly needsChecksum?: boolean
-  /** True if the statement may return rows. */
-  readonly rows: boolean
+  /** See `PipelineStatement`. */
+  readonly rows: boolean | 'text'
   /** Converts the statement's result into the return value of the database method. */
   read(result: StatementResult): Row[] | number
   /** Translates a server error into the error that the database method rejects with. Returns null to keep the server's error. */
   mapError?(error: unknown): HeadraceError | null
+  /** Returns true if it has handled the error, which is then not a vote to abort. */
+  recover?(error: unknown): boolean
 }
 
 const readRows = ({ rows }: StatementResult): Row[] => rows
@@ -87,15 +88,7 @@ export class DatabaseMethods {
   }
 
   sql(call: SqlCall): Statement {
-    return withinSizeLimits(this.#name, () => ({
-      text: statementText(partsForArrays(call), this.#name),
-      values: call.values.map((value, index) => {
-        const where = `parameter ${index + 1}`
-        return isList(value) ? arrayOf(value, where) : toParameter(value, where)
-      }),
-      rows: true,
-      read: readRows,
-    }))
+    return withinSizeLimits(this.#name, () => rawStatement(call, this.#name))
   }
 
   /** Builds the statement for a call. `metadata` is the cached metadata of the call's table. */

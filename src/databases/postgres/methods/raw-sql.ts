@@ -1,12 +1,54 @@
 /** Converts an app's `sql` templates into PostgreSQL statements, and refuses the statements that an app may not run. */
+import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+import { distinctNames } from '../../../std/text/distinct-names.ts'
 import { firstWordIndex } from '../../../std/text/sql-text.ts'
+import type { Row, SqlValue } from '../../contract.ts'
+import type { PostgresOrmResult } from '../../orm-contract.ts'
+import type { SqlCall } from '../../sql/database-method-calls.ts'
+import { isList, partsForArrays } from '../../sql/list-parameters.ts'
+import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
+import { arrayOf, parserOf, toParameter } from './values.ts'
 
 const refusedWord =
   /^(begin|start|commit|end|rollback|abort|savepoint|release|prepare|deallocate|set|reset|discard|create|alter|drop|truncate|vacuum|analyze|reindex|cluster|refresh|listen|unlisten|notify|copy|grant|revoke|comment|reassign|security|declare|checkpoint|load|import)\b/i
 
+type RawStatement = Pick<PipelineStatement, 'text' | 'values' | 'rows'> & { read(result: Omit<Result, 'command'>): Row[] }
+
+export function rawStatement(call: SqlCall, database: string): RawStatement {
+  const orm = call.orm === undefined ? undefined : ormOptionsFor('postgres', call.orm, database)
+  return {
+    text: orm?.savepoint === undefined ? statementText(partsForArrays(call, call.isCompiled), database) : call.parts.join(''),
+    values: call.values.map((value, index) => {
+      const where = `parameter ${index + 1}`
+      return isList(value) ? arrayOf(value, where) : toParameter(value, where)
+    }),
+    rows: 'text',
+    read(result) {
+      const textResult = result as unknown as PostgresOrmResult
+      if (orm === undefined) return parseRows(textResult)
+      orm.receive(textResult)
+      return []
+    },
+  }
+}
+
+function parseRows({ fields, rows }: PostgresOrmResult): Row[] {
+  if (rows.length === 0) return []
+  const names = distinctNames(fields.map(({ name }) => name))
+  const parsers = fields.map(({ dataTypeID }) => parserOf(dataTypeID))
+  return rows.map((texts) => {
+    const row: Record<string, SqlValue> = {}
+    for (const [index, parse] of parsers.entries()) {
+      const text = texts[index] ?? null
+      row[names[index] as string] = text === null ? null : parse(text)
+    }
+    return row
+  })
+}
+
 /** Joins the parts of a template with the placeholders `$1`, `$2` and so on. Throws 'statement-refused' if the statement is not allowed. */
-export function statementText(parts: readonly string[], database: string): string {
+function statementText(parts: readonly string[], database: string): string {
   const text = parts.reduce((joined, part, index) => (index === 0 ? part : `${joined}$${index}${part}`), '')
   const refused = refusedWord.exec(text.slice(firstWordIndex(text)))
   if (refused !== null) throw statementRefusedError(refused[0], database)

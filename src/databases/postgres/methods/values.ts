@@ -31,11 +31,13 @@ const parsers: Readonly<Record<number, (value: string) => SqlValue>> = {
   [oid.timestamptz]: (value) => parseTimestamp(value, value),
 }
 
+export const parserOf = (type: number): ((value: string) => SqlValue) => parsers[type] ?? text
+
 /**
  * The parsers to pass as the `types` option of a `pg` query. They are independent of any parsers that the app has
  * registered for its own queries.
  */
-export const columnTypes = { getTypeParser: (type: number) => parsers[type] ?? text } as never
+export const columnTypes = { getTypeParser: parserOf } as never
 
 function parseInt8(value: string): number | bigint {
   const number = Number(value)

@@ -21,6 +21,10 @@ import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/database-method-calls.ts'
+import type { SqliteOrmResult } from '../../orm-contract.ts'
+import { distinctNames } from '../../../std/text/distinct-names.ts'
+import { ormOptionsFor, recoverInSavepoint } from '../../sql/orm-statements.ts'
+import { positionalResultOf } from './raw-sql.ts'
 import { keyText } from '../../sql/row-key-string.ts'
 import { type ListExpansionOptions, expandLists } from '../../sql/list-parameters.ts'
 import { notReturnedError, positionsColumn } from '../../sql/returning.ts'
@@ -32,7 +36,7 @@ import {
   statementRefusedError,
   valueRefusedError,
 } from '../../sql/validate-sql-input.ts'
-import { allRows, type BindValue, isTooLarge, semicolons } from './read-all-rows.ts'
+import { allRows, type BindValue, exactRows, isSafe, narrowInteger, semicolons } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
 import { type PackedRows, packRows, withoutColumns } from './flattened-row-values.ts'
@@ -131,6 +135,22 @@ export class DatabaseMethods {
   }
 
   #sql(call: SqlCall): PackedRows {
+    if (call.orm === undefined) {
+      const { columns, rows } = this.#runSql(call)
+      return { columns: distinctNames(columns.map(({ name }) => name)), values: rows.flat(), isUniform: true }
+    }
+    const orm = ormOptionsFor('sqlite', call.orm, this.#name)
+    try {
+      if (orm.savepoint === undefined) orm.receive(this.#runSql(call))
+      else this.#withStatement(call.parts.join(''), (statement) => statement.run())
+    } catch (error) {
+      // A constraint with ON CONFLICT ROLLBACK ends the whole transaction.
+      if (!(this.#database.isTransaction && recoverInSavepoint(orm, error))) throw error
+    }
+    return packRows([])
+  }
+
+  #runSql(call: SqlCall): SqliteOrmResult {
     const { parts, values } = expandLists(call, listExpansion)
     const text = values.some(hasTinyFraction) ? withTinyNumbers(parts, values) : parts.join('?')
     const refused = refusedStatement.exec(text)?.[1]
@@ -142,7 +162,7 @@ export class DatabaseMethods {
         `Only the first of several statements would run on '${this.#name}'. Pass one statement at a time to sql.`,
       )
     return this.#withStatement(text, (statement) =>
-      rowsOf(
+      positionalResultOf(
         this.#database,
         statement,
         values.map((value, index) =>
@@ -481,10 +501,6 @@ const hasTinyFraction = (value: SqlValue | undefined): boolean =>
 const withTinyNumbers = (parts: readonly string[], values: PackedRows['values']): string =>
   parts.reduce((text, part, index) => `${text}${hasTinyFraction(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
 
-function isSafe(value: bigint): boolean {
-  return value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
-}
-
 /**
  * Returns the values as a JSON array, or null if JSON cannot represent them exactly. That is the case for bytes, and
  * for doubles, whose digits would be rounded.
@@ -501,8 +517,6 @@ function asJson(values: PackedRows['values'], column: string): string | null {
   return JSON.stringify(plain)
 }
 
-const narrowInteger = <Value>(value: Value): Value | number => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)
-
 /**
  * Runs a statement that returns at most one row, and returns that row's values or null. Uses the driver's `get`,
  * because its errors have a result code and the errors of `all` do not.
@@ -517,31 +531,5 @@ function singleRow(statement: StatementSyncInstance, parameters: readonly BindVa
   }
 }
 
-/**
- * Returns the rows of a statement, with integers beyond 2^53 as bigint. The driver throws on such integers unless
- * bigint mode is on, so a read that encounters one is repeated in bigint mode. A statement that may change rows must
- * not be repeated, so it uses bigint mode from the start.
- */
-function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): PackedRows {
-  const readsOnly = /^\s*(select|values)\b/i.test(statement.sourceSQL)
-  if (readsOnly) {
-    try {
-      return packRows(allRows(database, statement, parameters))
-    } catch (error) {
-      if (!isTooLarge(error)) throw error
-    }
-  }
-  statement.setReadBigInts(true)
-  try {
-    // Use the driver's `run` if the statement returns no columns. Unlike the errors of `all`, its errors have a result code, even
-    // if the error aborts the transaction.
-    if (statement.columns().length === 0) {
-      statement.run(...parameters)
-      return packRows([])
-    }
-    const { columns, values } = packRows(allRows(database, statement, parameters))
-    return { columns, values: values.map(narrowInteger), isUniform: true }
-  } finally {
-    statement.setReadBigInts(false)
-  }
-}
+const rowsOf = (database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): PackedRows =>
+  packRows(exactRows(database, statement, parameters))

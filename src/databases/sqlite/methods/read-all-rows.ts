@@ -7,7 +7,7 @@
 import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
 import { corruptVirtualTable, malformedMessage } from '../../../connections/sqlite/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
-import type { Row } from '../../contract.ts'
+import type { Row, SqlValue } from '../../contract.ts'
 
 export type BindValue = string | number | bigint | null | Uint8Array
 
@@ -40,8 +40,37 @@ export function allRows(database: DatabaseSyncInstance, statement: StatementSync
   }
 }
 
+/**
+ * Like `allRows`, but returns integers beyond 2^53 as bigint. The driver throws on such integers unless bigint mode is
+ * on, so a read that encounters one is repeated in bigint mode. A statement that may change rows must not be repeated,
+ * so it uses bigint mode from the start.
+ */
+export function exactRows(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
+  if (isRead(statement)) {
+    try {
+      return allRows(database, statement, parameters)
+    } catch (error) {
+      if (!isTooLarge(error)) throw error
+    }
+  }
+  statement.setReadBigInts(true)
+  try {
+    const rows = allRows(database, statement, parameters) as Record<string, SqlValue>[]
+    for (const row of rows) for (const [column, value] of Object.entries(row)) row[column] = narrowInteger(value)
+    return rows
+  } finally {
+    statement.setReadBigInts(false)
+  }
+}
+
+export const isRead = (statement: StatementSyncInstance): boolean => /^\s*(select|values)\b/i.test(statement.sourceSQL)
+
+export const isSafe = (value: bigint): boolean => value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
+
+export const narrowInteger = <Value>(value: Value): Value | number => (typeof value === 'bigint' && isSafe(value) ? Number(value) : value)
+
 /** Returns true if the driver failed because a result contains an integer beyond 2^53. */
-export const isTooLarge = (error: unknown): boolean => errorMessage(error).includes('too large to be represented')
+const isTooLarge = (error: unknown): boolean => errorMessage(error).includes('too large to be represented')
 
 /**
  * Wraps a read in a statement that evaluates all of its rows in one step, because the driver's `run` stops at the first

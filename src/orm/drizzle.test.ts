@@ -1,0 +1,187 @@
+/** Runs the same Drizzle code on Drizzle's own driver and inside commands, on two equal databases, and compares the results. */
+import { asc, count, createTableRelationsHelpers, eq, extractTablesRelationalConfig, inArray, sql, sum } from 'drizzle-orm'
+import { BetterSQLiteSession } from 'drizzle-orm/better-sqlite3/session'
+import { drizzle as onMysql } from 'drizzle-orm/mysql2'
+import { type NodePgDatabase, drizzle as onPostgres } from 'drizzle-orm/node-postgres'
+import { BaseSQLiteDatabase, SQLiteSyncDialect } from 'drizzle-orm/sqlite-core'
+import Libsql from 'libsql'
+import mysql2 from 'mysql2/promise'
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { drizzleFor } from '../entries/drizzle.ts'
+import { sqlite } from '../entries/sqlite.ts'
+import { blogSchema, blogSql } from './test-support/blog-tables.ts'
+import { ormEngines, type Shop, startShop, type Untyped } from './test-support/shop.ts'
+
+type Client = NodePgDatabase<ReturnType<typeof blogSchema>>
+
+for (const { engine, title, isMissing } of ormEngines) {
+  describe.skipIf(isMissing)(`Drizzle on ${title}`, () => {
+    const schema = blogSchema(engine)
+    const { author, post } = schema
+    const options = { schema, casing: 'snake_case', mode: 'planetscale' } as const
+    let shop: Shop
+    let orm: ReturnType<typeof drizzleFor<typeof schema>>
+    let own: Client
+    let closeOwn: () => unknown
+
+    beforeAll(async () => {
+      shop = await startShop(engine, blogSql[engine])
+      orm = drizzleFor(shop.handle, options)
+      if (engine === 'sqlite') {
+        // `libsql` has the interface of `better-sqlite3`, and installs without a compiler.
+        const file = new Libsql(shop.twin)
+        const dialect = new SQLiteSyncDialect(options)
+        const { tables, tableNamesMap } = extractTablesRelationalConfig(schema, createTableRelationsHelpers)
+        const relational = { fullSchema: schema, schema: tables, tableNamesMap }
+        own = new BaseSQLiteDatabase(
+          'sync',
+          dialect,
+          new BetterSQLiteSession(file as never, dialect, relational) as never,
+          relational,
+        ) as never
+        closeOwn = () => file.close()
+        return
+      }
+      const client =
+        engine === 'mysql'
+          ? onMysql(mysql2.createPool({ uri: shop.twin, supportBigNumbers: true }), options)
+          : onPostgres(shop.twin, options)
+      own = client as never
+      closeOwn = () => client.$client.end()
+    }, 60_000)
+    afterAll(async () => {
+      await closeOwn?.()
+      await shop?.stop()
+    })
+
+    async function compare<T>(body: (client: Client) => Promise<T>): Promise<T> {
+      const expected = await body(own)
+      expect(await shop.inCommand((database) => body(orm(database)))).toStrictEqual(expected)
+      return expected
+    }
+    /** Returns the counts and the generated id that the engine's driver reports for a write. */
+    const countsOf = (result: Untyped) =>
+      engine === 'mysql'
+        ? [result[0].affectedRows, result[0].changedRows, result[0].insertId]
+        : engine === 'sqlite'
+          ? [result.changes, result.lastInsertRowid]
+          : [result.rowCount, result.command]
+
+    const values = {
+      authorId: 2,
+      title: `it's "ß" \\ ? $1 🎉`,
+      state: 'live' as const,
+      meta: { list: [1, { a: null }], text: '"' },
+      tags: ['a,b', '{c}', ''],
+      price: '12.50',
+      views: engine === 'sqlite' ? (4_915_112_345_678 as never) : 9_007_199_254_740_993n,
+      isTop: true,
+      cover: Buffer.from([0, 255, 39]),
+      day: '2026-03-29',
+      at: new Date('2026-03-29T01:30:00.123Z'),
+      zoned: new Date('2026-10-25T00:30:00Z'),
+      ...(engine === 'postgres' ? { states: ['live' as const, 'draft' as const], takes: '1 day 02:00:00' } : {}),
+    }
+
+    it('writes and reads JSON, arrays, enums, decimals, large integers, bytes and dates', async () => {
+      const rows = await compare(async (db) => {
+        await db.insert(author).values([{ name: 'ann' }, { name: 'bob' }])
+        await db.insert(post).values([values, { authorId: 2 }, { title: 'orphan' }])
+        return db.select().from(post).orderBy(post.id)
+      })
+      expect(rows[0]).toMatchObject({ ...values, price: expect.stringMatching(/^12.5/) })
+    })
+
+    it('keeps both columns named id in a join', async () => {
+      const [pairs] = await compare(async (db) => [
+        await db.select({ post: post.id, author: author.id }).from(post).innerJoin(author, eq(post.authorId, author.id)).orderBy(post.id),
+        await db.select().from(post).leftJoin(author, eq(post.authorId, author.id)).orderBy(post.id),
+      ])
+      expect(pairs).toEqual([1, 2].map((id) => ({ post: id, author: 2 })))
+    })
+
+    const relational = async (db: Client) => [
+      await db.query.author.findMany({
+        with: { posts: { columns: { id: true, title: true, at: true, state: true } } },
+        orderBy: asc(author.id),
+      }),
+      // MariaDB cannot run the subquery that Drizzle writes for a relation to one row.
+      await db.query.post.findFirst({ where: eq(post.id, 1), with: engine === 'mysql' ? {} : { author: true } }),
+      await db.query.post.findFirst({ where: eq(post.id, 99) }),
+    ]
+
+    it('runs relational queries, in a command and in a query', async () => {
+      const expected = await compare(relational)
+      expect(expected[0]).toMatchObject([{ posts: [] }, { name: 'bob', posts: [{ state: 'live' }, { state: null }] }])
+      expect(await shop.inQuery((database) => relational(orm(database)))).toStrictEqual(expected)
+    })
+
+    it('runs aggregates, prepared statements and raw SQL', () =>
+      compare(async (db) => {
+        const raw = sql`select id, name from author where id in ${[1, 2]} order by id`
+        const rawResult: Untyped = await (engine === 'sqlite' ? (db as Untyped).all(raw) : db.execute(raw))
+        return [
+          await db.$count(post),
+          await db.select({ posts: count(), total: sum(post.price) }).from(post),
+          await db
+            .select({ name: author.name })
+            .from(author)
+            .where(eq(author.id, sql.placeholder('id')))
+            .prepare('name')
+            .execute({ id: 2 }),
+          engine === 'sqlite' ? rawResult : engine === 'mysql' ? rawResult[0] : rawResult.rows,
+        ]
+      }))
+
+    it('reports the counts of changed rows', async () => {
+      const counts = await compare(async (db) => [
+        countsOf(await db.insert(author).values([{ name: 'cy' }, { name: 'di' }])),
+        countsOf(await db.update(post).set({ isTop: true }).where(eq(post.authorId, 2))).slice(0, engine === 'sqlite' ? 1 : 3),
+        countsOf(await db.delete(author).where(inArray(author.name, ['cy', 'nobody']))).slice(0, 1),
+      ])
+      expect(counts.map(([changed]) => changed)).toEqual([2, 2, 1])
+    })
+
+    it('returns the rows of a write', async () => {
+      const [inserted] = await compare(async (db) => {
+        const insert = db.insert(author).values([{ name: 'ed' }, { name: 'flo' }])
+        if (engine === 'mysql') return [await (insert as Untyped).$returningId()]
+        return [await insert.returning({ id: author.id }), await db.update(post).set({ title: 'new' }).where(eq(post.id, 1)).returning()]
+      })
+      expect(inserted).toEqual([{ id: 5 }, { id: 6 }])
+    })
+
+    it('undoes a transaction that calls rollback(), and keeps the enclosing one', async () => {
+      await shop.inCommand((database) =>
+        orm(database).transaction(async (outer) => {
+          await outer.insert(author).values({ name: 'kept' })
+          const inner = outer.transaction(async (tx) => {
+            await tx.insert(author).values({ name: 'undone' })
+            tx.rollback()
+          })
+          await expect(inner).rejects.toThrow('Rollback')
+        }),
+      )
+      const names = (db: Client) =>
+        db
+          .select({ name: author.name })
+          .from(author)
+          .where(inArray(author.name, ['kept', 'undone']))
+      expect(await shop.inQuery((database) => orm(database).transaction(names))).toEqual([{ name: 'kept' }])
+    })
+
+    it("stores the database's error in the dead letter, and not Drizzle's wrapper", async () => {
+      const { code, message } = await shop.submit(async (database) => orm(database).select({ n: sql`nosuch` }).from(author))
+      expect([code, message]).toEqual(['sql-failed', expect.stringMatching(/column.*nosuch/i)])
+      await expect(shop.inQuery(async (database) => orm(database).delete(post))).rejects.toMatchObject({ code: 'statement-refused' })
+    })
+  })
+}
+
+it('refuses a schema for another engine, an unknown option, and a declaration instead of a database', () => {
+  const handle = sqlite('shop')
+  expect(() => drizzleFor(handle, { schema: blogSchema('postgres') })).toThrow('sqliteTable()')
+  expect(() => drizzleFor(handle, undefined as never)).toThrow("the option 'schema'")
+  expect(() => drizzleFor(handle, { schema: blogSchema('sqlite'), cache: {} } as never)).toThrow('cache')
+  expect(() => drizzleFor(handle, { schema: blogSchema('sqlite') })(handle as never)).toThrow('orm(databases.shop)')
+})

@@ -1,0 +1,160 @@
+/** Tests how the statements and transactions of an ORM behave inside a batch. Kysely stands for every ORM, because they share `OrmSession`. */
+import type { Kysely } from 'kysely'
+import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { kyselyFor } from '../entries/kysely.ts'
+import { mysql } from '../entries/mysql.ts'
+import { sqlite } from '../entries/sqlite.ts'
+import { deferred } from '../std/async/deferred.ts'
+import { blogSql } from './test-support/blog-tables.ts'
+import { ormEngines, type Shop, startShop, type Untyped } from './test-support/shop.ts'
+
+const add = (db: Kysely<Untyped>, name: string) => db.insertInto('author').values({ name }).execute()
+
+for (const { engine, title, isMissing } of ormEngines) {
+  describe.skipIf(isMissing)(`an ORM client on ${title}`, () => {
+    let shop: Shop
+    let orm: ReturnType<typeof kyselyFor<Untyped>>
+
+    beforeAll(async () => {
+      shop = await startShop(engine, blogSql[engine], { author_name_key: 'name-taken' })
+      orm = kyselyFor(shop.handle)
+    }, 60_000)
+    afterAll(() => shop?.stop())
+    beforeEach(async () => {
+      await shop.inCommand((database) => database.sql`delete from author`)
+    })
+
+    const names = async () =>
+      (await shop.inQuery((database) => database.sql`select name from author order by name`)).map(({ name }) => name)
+
+    it('writes in the transaction of its command, so a rejected or failed command leaves nothing', async () => {
+      const outcomes = await Promise.all([
+        shop.submit((database) => add(orm(database), 'a').then(() => database.selectIn('author', 'name', ['a'], { columns: ['name'] }))),
+        shop.submit((database) => add(orm(database), 'b').then(() => 'reject')),
+        shop.submit(async (database) => {
+          await orm(database)
+            .transaction()
+            .execute((trx) => add(trx, 'c'))
+          throw new Error('broken')
+        }),
+        shop.submit((database) => add(orm(database), 'd'), 'save'),
+      ])
+      expect(outcomes).toMatchObject([{ result: [{ name: 'a' }] }, { status: 'rejected' }, { message: 'broken' }, { status: 'committed' }])
+      expect(await names()).toEqual(['a', 'd'])
+    })
+
+    it.each(['run', 'save'] as const)('undoes only a transaction that throws or violates a constraint: %s', async (form) => {
+      const { status, result } = await shop.submit(async (database) => {
+        const db = orm(database)
+        const attempt = (body: (trx: Kysely<Untyped>) => Promise<unknown>): Promise<Untyped> =>
+          db
+            .transaction()
+            .execute(body)
+            .catch((error) => error)
+        await add(db, 'a')
+        const thrown = await attempt((trx) => add(trx, 'b').then(() => Promise.reject(new Error('broken'))))
+        const violation = await attempt((trx) => Promise.all(['c', 'a', 'd'].map((name) => add(trx, name))))
+        await attempt((trx) => add(trx, 'e'))
+        return [thrown.message, violation.code]
+      }, form)
+      const code = { postgres: '23505', mysql: 'ER_DUP_ENTRY', sqlite: 'SQLITE_CONSTRAINT_UNIQUE' }[engine]
+      expect([status, result]).toEqual(['committed', ['broken', code]])
+      expect(await names()).toEqual(['a', 'e'])
+    })
+
+    it.each(['run', 'save'] as const)('turns an uncaught violation into the rejection in `constraints`: %s', async (form) => {
+      const outcomes = await Promise.all([
+        shop.submit((database) => add(orm(database), 'a'), form),
+        shop.submit((database) => add(orm(database), 'a'), form),
+        shop.submit(
+          (database) =>
+            orm(database)
+              .transaction()
+              .execute((trx) => add(trx, 'b').then(() => add(trx, 'a'))),
+          form,
+        ),
+        shop.submit((database) => add(orm(database), 'c'), form),
+      ])
+      expect(outcomes.map(({ status, code }) => code ?? status)).toEqual(['committed', 'name-taken', 'name-taken', 'committed'])
+      expect(await names()).toEqual(['a', 'c'])
+    })
+
+    it('does not commit a command that ignores a failed statement outside of a transaction', async () => {
+      const { code } = await shop.submit((database) => add(orm(database), 'a').then(() => add(orm(database), 'a').catch(() => null)))
+      expect([code, await names()]).toEqual(['name-taken', []])
+    })
+
+    it('commits transactions that overlap', async () => {
+      await shop.inCommand((database) =>
+        Promise.all(
+          ['a', 'b', 'c'].map((name) =>
+            orm(database)
+              .transaction()
+              .execute((trx) => add(trx, name)),
+          ),
+        ),
+      )
+      expect(await names()).toEqual(['a', 'b', 'c'])
+    })
+
+    it('fails the command if a rollback would undo a write from outside of the transaction', async () => {
+      const { code, message } = await shop.submit(async (database) => {
+        const [begun, written] = [deferred<void>(), deferred<unknown>()]
+        const failing = orm(database)
+          .transaction()
+          .execute(async () => {
+            begun.resolve()
+            await written.promise
+            throw new Error('broken')
+          })
+        await begun.promise
+        written.resolve(await add(orm(database), 'outside'))
+        await failing.catch(() => null)
+      })
+      expect([code, message, await names()]).toEqual(['statement-refused', expect.stringContaining('wrote outside of it'), []])
+    })
+
+    it('refuses an isolation level, and a client for another engine', async () => {
+      const serializable = await shop.submit((database) =>
+        orm(database)
+          .transaction()
+          .setIsolationLevel('serializable')
+          .execute(async () => 1),
+      )
+      expect(serializable.message).toContain("'isolationLevel'")
+      const other = kyselyFor<Untyped>(engine === 'sqlite' ? mysql('shop', { url: 'mysql://localhost/shop' }) : sqlite('shop'))
+      expect((await shop.submit((database) => add(other(database), 'a'))).message).toContain(`'shop' runs on ${engine}`)
+    })
+
+    it('refuses a write of a client whose command was rolled back', async () => {
+      let kept: Kysely<Untyped>
+      await shop.submit(async (database) => {
+        kept = orm(database)
+        return 'reject'
+      })
+      const { result } = await shop.submit(() => add(kept, 'late').catch(({ code }) => code))
+      expect([result, await names()]).toEqual(['transaction-closed', []])
+    })
+
+    it('`sql` and `run` keep every column of a result, even if columns have the same name', async () => {
+      const text = "select 1 as id, 'x' as name, 2 as id, 3 as id"
+      const expected = [{ 'id:1': 1, 'name': 'x', 'id:2': 2, 'id': 3 }]
+      expect(await shop.inCommand((database) => database.run({ sql: text, params: [] }))).toEqual(expected)
+      expect(await shop.inQuery((database) => database.sql`select 1 as id, ${'x'} as name, 2 as id, 3 as id`)).toEqual(expected)
+    })
+
+    if (engine === 'postgres')
+      it('`run` accepts a compiled query that writes an array column', async () => {
+        const rows = await shop.inCommand((database) =>
+          database.run(
+            orm(database)
+              .insertInto('post')
+              .values({ tags: ['a', 'b'] })
+              .returning('tags')
+              .compile(),
+          ),
+        )
+        expect(rows).toEqual([{ tags: '{a,b}' }])
+      })
+  })
+}
