@@ -2,6 +2,7 @@
 import type { DatabaseHandle, Row, RowOf } from '../databases/contract.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
+import { isQuotableName } from '../std/text/sql-names.ts'
 
 export interface TableOptions<R = Record<string, unknown>> {
   /** If true, commands only read the table, and do not lock its rows. Default: false. */
@@ -100,8 +101,6 @@ export type TableReaders<T extends Tables> = {
   readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer _New> ? TableReader<R, Key> : never
 }
 
-const plainName = /^[A-Za-z_][\w$]*$/
-
 /**
  * Declares a table of a database. Headrace does not create the table, and checks the declaration against
  * the database when the app starts. Throws 'app-invalid', 'option-unknown' and 'option-invalid'.
@@ -114,10 +113,10 @@ export function table<R extends RowOf<R> = Row, New = Partial<R>>(
   const parts = typeof name === 'string' ? name.split('.') : []
   if (database?.kind !== 'database')
     throw new HeadraceError('app-invalid', "The first argument of table() must be a database, as in table(sqlite('shop'), 'stock').")
-  if (parts.length === 0 || parts.length > 2 || !parts.every((part) => plainName.test(part)) || /headrace_/i.test(name))
+  if (parts.length === 0 || !parts.every(isQuotableName) || /headrace_/i.test(name))
     throw new HeadraceError(
       'app-invalid',
-      `The table name ${JSON.stringify(name)} is not valid: use letters, digits and underscores, as in 'stock' or 'shop.stock'. Names with headrace_ are reserved.`,
+      `The table name ${JSON.stringify(name)} is not valid: write it without SQL quotes or control characters, as in 'stock' or 'shop.stock'. Names with headrace_ are reserved.`,
     )
   checkNames(`table '${name}'`, options, ['readOnly', 'triggersSet'])
   const { readOnly = false, triggersSet = [] } = options
@@ -129,7 +128,7 @@ export function table<R extends RowOf<R> = Row, New = Partial<R>>(
     ...declared,
     keyColumns: [],
     key(...columns: string[]) {
-      const isValid = columns.every((column) => typeof column === 'string' && plainName.test(column))
+      const isValid = columns.every(isQuotableName)
       if (!isValid || columns.length === 0 || new Set(columns).size < columns.length)
         throw new HeadraceError(
           'app-invalid',

@@ -127,8 +127,9 @@ const notColumn = /^(?:primary key|constraint |unique |key \w+ \()/i
  * SQL of Headrace's own migration steps.
  */
 export function createdTables({ steps }: Pick<Tables, 'steps'>): CreatedTable[] {
-  const sql = steps.find(({ version }) => version === 1)?.sql.replace(/--.*/g, '') ?? ''
-  return [...sql.matchAll(/create table if not exists (\S+) \(([^;]*)/gi)].map(([, name = '', rest = '']) => {
+  // A quoted schema name may contain spaces, and two hyphens that start no comment.
+  const sql = steps.find(({ version }) => version === 1)?.sql.replace(/(["`][^"`\n]*["`]\.)|--.*/g, '$1') ?? ''
+  return [...sql.matchAll(/create table if not exists ((?:["`][^"`]*["`]\.)?\S+) \(([^;]*)/gi)].map(([, name = '', rest = '']) => {
     const lines = ['']
     let depth = 0
     for (const character of rest) {

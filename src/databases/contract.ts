@@ -3,8 +3,8 @@
  * every engine.
  *
  * Every bulk method takes a set of rows, and needs a bounded number of round trips regardless of the number of rows.
- * Column and table names are identifiers, and must never come from user input. They are quoted, and are refused if they
- * are not plain names. A table in another schema is written as `billing.Invoice`.
+ * Column and table names are identifiers, and must never come from user input. They are quoted, so any name
+ * works. A table in another schema is written as `billing.Invoice`.
  *
  * Two values are the same key if they are equal under the column's type and collation. The result is as if the rows
  * were applied one at a time, in the given order. `test-support/key-conformance.ts` tests both rules.

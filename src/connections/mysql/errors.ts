@@ -197,6 +197,9 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
       { details },
     )
   if (code !== null) return new HeadraceError(code, `MySQL '${name}': ${message}${inStatement(context.statement)}`, { details })
+  // `mysql2` refuses a result column with a name such as `__proto__`, and reports that as a fatal error.
+  if (message.includes("same as an object's private property"))
+    return new HeadraceError('sql-failed', `MySQL '${name}': ${message} Select the column under an alias.`, { details })
   if (isLost(error))
     return new HeadraceError(
       'engine-unavailable',

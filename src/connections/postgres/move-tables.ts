@@ -9,13 +9,13 @@ import {
   nameLiteral,
   notePrefix,
   type TableGroup,
-  quoteIdentifier,
   refuseRowSecurity,
   rowSecuritySql,
   locationOf,
   locationSql,
 } from './schema.ts'
 import { createSchemaSql } from './migration-steps.ts'
+import { quoteIdentifier } from '../../std/text/sql-names.ts'
 
 /** Runs statements in the transaction that moves Headrace's tables to another schema, and returns the rows of the last statement. */
 export type Run = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>

@@ -62,8 +62,7 @@ export function checkSchemaOptions(owner: string, { headraceSchema, schema }: Sc
   if (headraceSchema !== undefined && schema !== undefined)
     throw new HeadraceError('option-invalid', `Give ${owner} headraceSchema or schema, not both.`)
   if (headraceSchema !== undefined) checkSchemaName(`headraceSchema of ${owner}`, headraceSchema)
-  if (schema !== undefined && !/^[a-z_][a-z0-9_]{0,62}$/.test(schema))
-    throw new HeadraceError('option-invalid', 'schema must be a plain name: lower-case letters, digits and underscores.')
+  if (schema !== undefined) checkSchemaName(`schema of ${owner}`, schema)
 }
 
 const base = "'public'"
@@ -82,7 +81,7 @@ from (select ${schema === undefined ? `coalesce(${migratedSchema}, ${base})` : n
 }
 
 export interface SharedLocation {
-  /** The schema that contains the tables, or in which they will be created. The name has only letters, digits and underscores. */
+  /** The schema that contains the tables, or in which they will be created. The name has passed `checkSchemaName`. */
   readonly schema: string
   readonly isMade: boolean
 }

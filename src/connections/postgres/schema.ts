@@ -17,6 +17,7 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { sqlLiteral } from '../migration-steps.ts'
+import { isOwnSchemaName, quoteIdentifier } from '../../std/text/sql-names.ts'
 
 /** A group of tables that are always in the same schema. */
 export interface TableGroup {
@@ -38,14 +39,12 @@ export interface TableGroup {
  * option 'headraceSchema' of PostgreSQL 'shop'".
  */
 export function checkSchemaName(what: string, name: unknown): asserts name is string {
-  if (typeof name === 'string' && /^(?!pg_)[A-Za-z_]\w{0,62}$/.test(name)) return
+  if (isOwnSchemaName(name) && Buffer.byteLength(name) <= 63 && !name.startsWith('pg_')) return
   throw new HeadraceError(
     'option-invalid',
-    `${what} must be a schema name: up to 63 letters, digits and underscores, not starting with a digit or pg_.`,
+    `${what} must be a schema name: up to 63 bytes of letters, digits, underscores, hyphens and spaces, not starting with pg_.`,
   )
 }
-
-export const quoteIdentifier = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
 export const inSchema = (schema: string, table: string): string => `${quoteIdentifier(schema)}.${table}`
 

@@ -102,13 +102,19 @@ function violatedNames(extended: number, message: string): string[] | null {
   if (kind === 'CHECK') return [what]
   const index = /^index '(.*)'$/.exec(what)
   if (index !== null) return index.slice(1)
-  const table = what.slice(0, what.indexOf('.'))
-  if (table.startsWith('headrace_')) return null
-  const columns = what.split(', ').map((column) => column.slice(table.length + 1))
-  if (kind === 'NOT NULL') return notNullNames(table, columns.join())
-  // SQLite reports the columns of a violated key, but never its name. So also return the name that PostgreSQL and Prisma would
-  // give the key.
-  return [what, primaryKeys.includes(extended) ? `${table}_pkey` : `${table}_${columns.join('_')}_key`]
+  if (what.startsWith('headrace_')) return null
+  // SQLite does not quote the names. With two dots, the first part may be a table, or the schema in a name such as `billing.invoice`.
+  const [first = '', second, third] = (what.split(', ')[0] ?? '').split('.')
+  const readings: [prefix: string, table: string][] = [[first, first]]
+  if (second !== undefined && third !== undefined) readings.push([`${first}.${second}`, second])
+  const names = readings.flatMap(([prefix, table]) => {
+    const columns = what.slice(prefix.length + 1).split(`, ${prefix}.`)
+    if (kind === 'NOT NULL') return notNullNames(table, columns.join())
+    // SQLite reports the columns of a violated key, but never its name. So also return the name that PostgreSQL and Prisma would
+    // give the key.
+    return [what, primaryKeys.includes(extended) ? `${table}_pkey` : `${table}_${columns.join('_')}_key`]
+  })
+  return [...new Set(names)]
 }
 
 /** The extended result codes SQLITE_CONSTRAINT_PRIMARYKEY and SQLITE_CONSTRAINT_ROWID. */

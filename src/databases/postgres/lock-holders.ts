@@ -8,6 +8,7 @@
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { Row } from '../contract.ts'
 import type { LockedResource, LockHolder } from '../participant-contract.ts'
+import { splitTableName } from '../sql/validate-sql-input.ts'
 
 /** The maximum number of lock-holding transactions to examine, oldest first. */
 const transactionsMax = 200
@@ -65,7 +66,7 @@ export async function findLockHolders(
 ): Promise<LockHolder[]> {
   const query = async (text: string, ...values: (string | null)[]): Promise<readonly Row[]> =>
     (await connection.query(text, values, 'call', deadlineMs)).rows
-  const [name = null, schema = null] = table?.split('.').reverse() ?? []
+  const [schema, name] = table == null ? [null, null] : splitTableName(table)
   const lockers = (await query(lockHoldersQuery, name, schema, String(byReaders))) as readonly LockHolderRow[]
   // The server has already quoted the table name, so the name is safe to insert into SQL.
   const relation = lockers.find((locker) => locker.relation !== null)?.relation

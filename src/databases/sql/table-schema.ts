@@ -23,7 +23,9 @@ export function columnSchemasOf(
   checks: readonly string[],
   relations: readonly string[],
 ): Map<string, ColumnSchema> {
-  const nonNegative = checks.map((sql) => /^(?:check)?[\s(]*["`]?(\w+)["`]?\s*>=\s*\(?0\)?(?:::numeric)?[\s)]*$/i.exec(sql)?.[1])
+  const nonNegative = checks.map((sql) =>
+    /^(?:check)?[\s(]*(["`][^"`]+["`]|[\w\u0080-\uffff]+)\s*>=\s*\(?0\)?(?:::numeric)?[\s)]*$/i.exec(sql)?.[1]?.replace(/["`]/g, ''),
+  )
   const isKnown = (name: string | undefined): boolean => metadata.some((each) => each.name === name && each.type.arithmetic !== undefined)
   const isChecked = mentionedIn(checks.filter((_, index) => !isKnown(nonNegative[index])))
   const isRelated = mentionedIn(relations)
@@ -57,8 +59,13 @@ export function mentionedIn(texts: readonly string[]): (column: string) => boole
   const all = texts.join(' ').toLowerCase()
   const words = new Set(all.split(/[^\w$]+/))
   // An expression that contains `.*` refers to the whole row, and so uses every column.
-  return (column) => words.has(column.toLowerCase()) || all.includes('.*')
+  if (all.includes('.*')) return () => true
+  // A name that is not a single word is searched as a substring, without quotes, because the SQL may have doubled them.
+  const unquoted = withoutQuotes(all)
+  return (column) => (/^[\w$]+$/.test(column) ? words.has(column.toLowerCase()) : unquoted.includes(withoutQuotes(column.toLowerCase())))
 }
+
+const withoutQuotes = (text: string): string => text.replace(/["'`]/g, '')
 
 function constantOf(sql: string | null, type: ValueType): Predicted {
   if (sql === null || /^null(::[\w ]+)?$/i.test(sql)) return null

@@ -1,16 +1,18 @@
 /**
  * Validates the identifiers, statements and rows that an app passes to any SQL engine. Table and column names are
- * identifiers from the app's code, never end-user input. They are always quoted, and are refused unless they are plain
- * identifiers.
+ * identifiers from the app's code, never end-user input. They are always quoted.
  */
 import type { Row, UpsertOptions } from '../contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { isQuotableName } from '../../std/text/sql-names.ts'
 
 /** The identifier rules that differ between engines. */
 export interface IdentifierRules {
   readonly quote: '"' | '`'
   readonly lengthMax: number
+  /** The unit of `lengthMax`. PostgreSQL counts bytes, and would silently truncate a longer name. Default: 'characters'. */
+  readonly lengthUnit?: 'characters' | 'bytes'
   /**
    * If false, a dotted name such as `billing.invoice` is quoted as a single table name. An engine without schemas can
    * then substitute for a database server that has schemas. Default: true.
@@ -18,6 +20,8 @@ export interface IdentifierRules {
   readonly hasSchemas?: boolean
 }
 
+const systemPrefix = /headrace_/i
+/** Matches the usual names, which need no further checks and no escaping. */
 const plainName = /^[A-Za-z_][A-Za-z0-9_$]*$/
 
 /**
@@ -43,31 +47,47 @@ export class IdentifierQuoter {
 
   table(name: string): string {
     const [schema, table] = splitTableName(name)
-    refuseSystemTables(table, this.#database)
+    if (systemPrefix.test(table)) throw systemTablesError(this.#database)
     if (schema === null) return this.#quote('table', name)
     const { quote, hasSchemas = true } = this.#rules
     const quoted = `${this.#quote('schema', schema)}.${this.#quote('table', table)}`
-    return hasSchemas ? quoted : `${quote}${name}${quote}`
+    return hasSchemas ? quoted : enclose(name, quote)
   }
 
   #quote(kind: string, name: string): string {
-    const { quote, lengthMax } = this.#rules
+    const { quote, lengthMax, lengthUnit = 'characters' } = this.#rules
     if (plainName.test(name) && name.length <= lengthMax) return `${quote}${name}${quote}`
+    if (isQuotableName(name) && (lengthUnit === 'bytes' ? Buffer.byteLength(name) : name.length) <= lengthMax) return enclose(name, quote)
     throw new HeadraceError(
       'sql-failed',
-      `${JSON.stringify(name)} is not a plain ${kind} name on '${this.#database}': use up to ${lengthMax} letters, digits and underscores.`,
+      `${JSON.stringify(name)} is not a valid ${kind} name on '${this.#database}': use 1 to ${lengthMax} ${lengthUnit}, without control characters.`,
     )
   }
 }
 
+const enclose = (name: string, quote: string): string => `${quote}${name.replaceAll(quote, quote + quote)}${quote}`
+
+/** Splits a name at its first dot. Any further dots belong to the table's name. */
 export function splitTableName(name: string): [schema: string | null, table: string] {
   const dot = name.indexOf('.')
   return dot < 0 ? [null, name] : [name.slice(0, dot), name.slice(dot + 1)]
 }
 
-/** Throws 'statement-refused' if the text mentions one of Headrace's own tables. */
+const systemTablesError = (database: string): HeadraceError =>
+  new HeadraceError('statement-refused', `The tables headrace_… of '${database}' belong to Headrace.`)
+
+/** Matches string literals and comments. It also matches quoted names, so that a quote inside a name starts no string. */
+const quotedOrComment = /("[^"]*"|`[^`]*`|\[[^\]]*\])|'[^']*'|--[^\n]*|\/\*[\s\S]*?\*\//g
+/** Matches the syntax with which a string may contain code, or may end at another place than `quotedOrComment` assumes. */
+const unusualQuoting = /\\'|\$\w*\$|\bdo\s+(?:language\b|e?')/i
+/** Matches a string in the place of a table name, which SQLite accepts. */
+const stringAsTable = /(?:\b(?:from|join|into|update(?:\s+or\s+\w+)?)|\.)\s*'headrace_/i
+
+/** Throws 'statement-refused' if a statement mentions one of Headrace's own tables outside of its strings and comments. */
 export function refuseSystemTables(text: string, database: string): void {
-  if (/headrace_/i.test(text)) throw new HeadraceError('statement-refused', `The tables headrace_… of '${database}' belong to Headrace.`)
+  if (!systemPrefix.test(text)) return
+  const code = unusualQuoting.test(text) ? text : text.replace(quotedOrComment, (_, name = ' ') => name)
+  if (systemPrefix.test(code) || stringAsTable.test(text)) throw systemTablesError(database)
 }
 
 /** Creates the error for a statement that an app may not run, because it begins or ends a transaction, or changes the schema. */

@@ -16,16 +16,14 @@
 import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { guardedScript, type SharedTables } from '../../connections/postgres/queue-and-lock-schema.ts'
 import type { Tables } from '../../connections/migration-steps.ts'
-
-/** Quotes a SQL identifier. The name must already be validated to contain no special characters. */
-const quoted = (name: string): string => `"${name}"`
+import { quoteIdentifier } from '../../std/text/sql-names.ts'
 
 /**
  * Returns the lock tables as migration steps (see `connections/migration-steps.ts`). The schema name may contain only
- * letters, digits and underscores.
+ * letters, digits, underscores, hyphens and spaces.
  */
 export function lockTables(schema: string): Tables {
-  const s = quoted(schema)
+  const s = quoteIdentifier(schema)
   return {
     name: sharedLocks.name,
     steps: [
@@ -68,7 +66,7 @@ create table if not exists ${s}.headrace_lock_waiter (
 
 /**
  * Returns a SQL script that creates the tables and functions for locks. The script is idempotent, and upgrades older
- * tables. The schema name may contain only letters, digits and underscores.
+ * tables. The schema name may contain only letters, digits, underscores, hyphens and spaces.
  */
 export function postgresLocksSql(schema = 'public'): string {
   return guardedScript(sharedLocks, schema, postgresScript(lockTables(schema), stepLocks.locks))
@@ -229,7 +227,7 @@ const lockTimeoutClause = (ms: string): string => `where (select set_config('loc
 
 /** Returns the SQL statement for each lock operation. The parameters are positional. */
 export function lockStatements(schema: string) {
-  const s = quoted(schema)
+  const s = quoteIdentifier(schema)
   return {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
       ${postgresRecord(lockTables(schema)).read} as version,

@@ -46,7 +46,9 @@ function rowsOfCall({ method, args }: HandlerCall): Omit<ContendedRows, 'databas
 
 /** Marks the place of a parameter in SQL text. No real statement contains this character, because the servers refuse it. */
 const placeholder = '\0'
-const identifierPattern = '[\\w."`]+'
+const identifierPattern = '(?:[\\w$.\\u0080-\\uffff]|"[^"\\0]*"|`[^`\\0]*`)+'
+const unquote = (name: string): string =>
+  name.replace(/(["`])((?:(?!\1).|\1\1)*)\1/g, (_, quote, inner) => inner.replaceAll(quote + quote, quote))
 const updatePattern = new RegExp(
   String.raw`^update\s+(${identifierPattern}(?:\s+(?:as\s+)?${identifierPattern})?)\s+set\s.*\swhere\s`,
   'is',
@@ -56,7 +58,7 @@ const firstTablePattern = new RegExp(String.raw`\b(?:update|into|(?<!\(\s*\w+\s+
 
 function rowsOfStatement(parts: readonly string[], values: readonly SqlValue[]): Omit<ContendedRows, 'database'> {
   const text = parts.join(placeholder).trim()
-  const table = firstTablePattern.exec(text)?.[1]?.replace(/["`]/g, '') ?? null
+  const table = unquote(firstTablePattern.exec(text)?.[1] ?? '') || null
   // To build a query that locks the same rows, reuse only the statement's WHERE condition, because a function in its select list may write.
   const [head, target] = updatePattern.exec(text) ?? deletePattern.exec(text) ?? matchLockingSelect(text) ?? []
   if (head === undefined || text.match(/\b(?:select|where|from)\b/gi)?.length !== expectedKeywordCount(text)) return { table, rows: null }

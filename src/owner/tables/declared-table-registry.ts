@@ -164,7 +164,7 @@ function linkForeignKeys(tables: readonly BoundTable[]): void {
   for (const child of tables) {
     for (const { parent: name, columns, parentColumns } of child.schema.foreignKeys) {
       for (const parent of tables) {
-        if (!`.${parent.schema.name.toLowerCase()}`.endsWith(`.${name}`)) continue
+        if (!`.${parent.schema.name.toLowerCase()}`.endsWith(`.${name.toLowerCase()}`)) continue
         const found: ForeignKeyLink = { child, columns, parent, parentColumns: parentColumns ?? parent.schema.primaryKey }
         for (const table of new Set([child, parent])) table.links.push(found)
       }

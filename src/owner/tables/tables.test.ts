@@ -216,7 +216,7 @@ describe('a table declaration', () => {
 
   it.each<[() => unknown, RegExp]>([
     [() => table('stock' as never, 'stock'), /first argument of table\(\) must be a database/],
-    [() => table(shop, 'stock; drop table stock'), /table name .* is not valid/],
+    [() => table(shop, 'stock\0'), /table name .* is not valid/],
     [() => table(shop, 'headrace_home'), /reserved/],
     [() => table(shop, 'stock', { readonly: true } as never), /readOnly/],
     [() => table<Item>(shop, 'stock').key(['id'] as never), /must name each column once/],

@@ -20,9 +20,10 @@ import { sharedLocationOf, sharedLocationSql, type SchemaOptions, setUpSql } fro
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
 import { queueClosed } from '../contract.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
-import { leaseLostSqlState, queueTables, quoteIdentifier, sharedQueueTables } from './sql.ts'
+import { leaseLostSqlState, queueTables, sharedQueueTables } from './sql.ts'
 import { firstFormatVersion, queueSetUpLocks, setUpBlockedSqlState } from './upgrade.ts'
 import { Watchers } from './notification-waiters.ts'
+import { quoteIdentifier } from '../../std/text/sql-names.ts'
 
 export interface QueueClientOptions {
   /** Returns the connection settings that the URL specifies. */

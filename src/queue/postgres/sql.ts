@@ -29,6 +29,7 @@ import { scheduleFunctions } from './schedule-sql.ts'
 import { statusFunctions } from './status-sql.ts'
 import { messageColumns as names, externalPositionBase, tablesOfVersion1, tablesOfVersion3 } from './tables.ts'
 import { isFirstFormat, lockTablesInUse, queueUpgrade } from './upgrade.ts'
+import { quoteIdentifier } from '../../std/text/sql-names.ts'
 
 export const queueChannel = 'headrace_queue'
 
@@ -40,9 +41,6 @@ export const leaseLostSqlState = 'HR001'
  * delivery order. The same limit applies to an append, which calls `promote` first.
  */
 export const promotedMax = 1_000
-
-/** Quotes an SQL identifier without escaping it. The caller must have checked that the name contains no special characters. */
-export const quoteIdentifier = (name: string): string => `"${name}"`
 
 /** Describes the queue tables as migration steps (`connections/migration-steps.ts`). */
 export function queueTables(schema: string): Tables {
@@ -72,7 +70,7 @@ insert into ${meta} (version) select 0 where not exists (select from ${meta}); u
 
 /**
  * Returns an idempotent SQL script that creates the queue's tables and functions, and upgrades older tables. The schema
- * name may contain only letters, digits and underscores.
+ * name may contain only letters, digits, underscores, hyphens and spaces.
  */
 export function postgresQueueSql(schema = 'public'): string {
   return guardedScript(sharedQueueTables, schema, postgresScript(queueTables(schema), stepLocks.queue))

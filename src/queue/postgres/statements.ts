@@ -1,8 +1,9 @@
 /** The SQL statements that the PostgreSQL queue engine sends. `sql.ts` defines the database functions that they call. */
 import { hiddenSql } from '../../connections/postgres/queue-and-lock-schema.ts'
 import { scheduleRecordSql } from './schedule-sql.ts'
-import { promotedMax, queueChannel, quoteIdentifier, sharedQueueTables } from './sql.ts'
+import { promotedMax, queueChannel, sharedQueueTables } from './sql.ts'
 import { pollingStatements } from './polling-sql.ts'
+import { quoteIdentifier } from '../../std/text/sql-names.ts'
 
 /**
  * The maximum number of (partition, group) pairs in which one `promote` statement assigns positions to messages that

@@ -7,13 +7,14 @@ import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../
 import { definitionOf, definitionQuery, quoted } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
 
-/**
- * Returns an SQL condition that selects a table in information_schema. Declared table names are plain identifiers, so
- * they need no escaping.
- */
+/** Formats a name as a string literal. The meaning of a backslash depends on the SQL mode, so a name with one is written in hex. */
+const nameLiteral = (name: string): string =>
+  name.includes('\\') ? `_utf8mb4 x'${Buffer.from(name).toString('hex')}'` : `'${name.replaceAll("'", "''")}'`
+
+/** Returns an SQL condition that selects a table in information_schema. */
 function tableCondition(name: string, schemaColumn = 'table_schema', tableColumn = 'table_name'): string {
   const [schema, table] = splitTableName(name)
-  return `${schemaColumn} = ${schema === null ? 'database()' : `'${schema}'`} and ${tableColumn} = '${table}'`
+  return `${schemaColumn} = ${schema === null ? 'database()' : nameLiteral(schema)} and ${tableColumn} = ${nameLiteral(table)}`
 }
 
 const hasTriggersSql = (name: string): string =>
@@ -67,7 +68,7 @@ export const tableCatalog: TableCatalog = {
     if (table === undefined || columns.length === 0) throw tableChangedError(name)
     const lines = (definition ?? '').split('\n').map((line) => line.trim().replace(/( COMMENT '([^'\\]|''|\\.)*')?,?$/, ''))
     const unique = lines.filter((line) => /^(PRIMARY|UNIQUE) KEY/.test(line)).map((line) => line.slice(line.indexOf('(')))
-    const foreignKeyLines = lines.filter((line) => /^CONSTRAINT \S+ FOREIGN KEY/.test(line))
+    const foreignKeyLines = lines.filter((line) => /^CONSTRAINT (`[^`]*`)+ FOREIGN KEY/.test(line))
     const foreignKeys = foreignKeyLines.map(foreignKeyOf)
     const columnMetadata = columns.map((column) => {
       const extra = textOf(column['extra'])
@@ -123,12 +124,12 @@ const textOf = (value: unknown): string => (value instanceof Uint8Array ? Buffer
 const namesIn = (sql = ''): string[] => [...sql.matchAll(/`([^`]+)`/g)].map(([, name]) => name as string)
 
 function defaultIn(line: string): string | null {
-  const [, found = null] = /^(?:[^']|'(?:[^'\\]|\\.)*')*? DEFAULT (.*?)(?: CHECK \(.*)?$/.exec(line) ?? []
+  const [, found = null] = /^(?:`[^`]*`)+(?:[^']|'(?:[^'\\]|\\.)*')*? DEFAULT (.*?)(?: CHECK \(.*)?$/.exec(line) ?? []
   return found
 }
 
 function foreignKeyOf(line: string): ForeignKey {
-  const [, columns, parent, parentColumns] = /FOREIGN KEY \((.*?)\) REFERENCES (.*?) \((.*?)\)/.exec(line) ?? []
+  const [, columns, parent, parentColumns] = /FOREIGN KEY \((.*?`)\) REFERENCES (.*?`) \((.*?`)\)/.exec(line) ?? []
   return { parent: namesIn(parent).at(-1)?.toLowerCase() ?? '', columns: namesIn(columns), parentColumns: namesIn(parentColumns) }
 }
 

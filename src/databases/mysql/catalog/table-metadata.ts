@@ -162,7 +162,7 @@ function defaultOf({ name, extra, otherwise: defaultValue }: Row): [name: string
   return /^\w+\(.*\)$/.test(text) ? [[String(name).toLowerCase(), text]] : []
 }
 
-/** Quotes an identifier. The name must come from the server, or be a plain identifier. */
+/** Quotes an identifier. */
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
 
 export const definitionQuery = (name: string): string => `show create table ${quoted(name).replace('.', '`.`')}`
@@ -174,8 +174,14 @@ export const definitionQuery = (name: string): string => `show create table ${qu
  */
 export function definitionOf([row]: readonly Row[]): string | null {
   const text = row?.['Create Table']
-  return typeof text === 'string' ? text.replace(/^(\)[^']*?) AUTO_INCREMENT=\d+/m, '$1').replaceAll('"', '`') : null
+  return typeof text === 'string' ? withBackticks(text.replace(/^(\)[^']*?) AUTO_INCREMENT=\d+/m, '$1')) : null
 }
+
+/** Matches a name in double quotes. It also matches names in backticks and strings, so that a double quote inside them is skipped. */
+const ansiQuotedName = /`[^`]*`|'(?:[^'\\]|\\.)*'|"((?:[^"]|"")*)"/g
+
+const withBackticks = (sql: string): string =>
+  sql.includes('"') ? sql.replace(ansiQuotedName, (found, name) => (name === undefined ? found : quoted(name.replaceAll('""', '"')))) : sql
 
 /**
  * Converts a failure to read a table's definition to null, because some accounts may write to a table but not read its

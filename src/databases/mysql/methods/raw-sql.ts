@@ -61,7 +61,7 @@ export function statementOf(
   const first = /^[\s;(]*([a-z]+)/i.exec(words)?.[1] ?? ''
   if (refusedStatement.test(first)) throw statementRefusedError(first, database)
   if (first === '') throw new HeadraceError('sql-failed', `The statement for '${database}' is empty.`)
-  refuseSystemTables(shape, database)
+  refuseSystemTables(words, database)
   let text = parts[0] ?? ''
   for (const [index, value] of values.entries()) {
     const isIntroduced = value instanceof Uint8Array && introducer.test(parts[index] ?? '')
@@ -185,7 +185,7 @@ function onlyReads(words: string): boolean {
 }
 
 const writeTargetPattern =
-  /^[\s(;]*(?:(?:insert|replace)\s+(?:(?:low_priority|delayed|high_priority|ignore|into)\s+)*|update\s+(?:(?:low_priority|ignore)\s+)*|delete\s+(?:(?:low_priority|quick|ignore)\s+)*from\s+)(`[^`]+`|[\w$]+)(?:\s*\.\s*(`[^`]+`|[\w$]+))?/i
+  /^[\s(;]*(?:(?:insert|replace)\s+(?:(?:low_priority|delayed|high_priority|ignore|into)\s+)*|update\s+(?:(?:low_priority|ignore)\s+)*|delete\s+(?:(?:low_priority|quick|ignore)\s+)*from\s+)(`[^`]+`|[\w$\u0080-\uffff]+)(?:\s*\.\s*(`[^`]+`|[\w$\u0080-\uffff]+))?/i
 
 function changedTable(words: string): string | null {
   const [, first, second] = writeTargetPattern.exec(words) ?? []

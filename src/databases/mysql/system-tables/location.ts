@@ -15,13 +15,14 @@
  */
 import { sqlLiteral } from '../../../connections/migration-steps.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
+import { isOwnSchemaName } from '../../../std/text/sql-names.ts'
 
 export type QueryFunction = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
 /** Throws 'option-invalid' unless `name` is a valid database name. */
 export function checkDatabaseName(what: string, name: unknown): asserts name is string {
-  if (typeof name === 'string' && /^[\w-]{1,64}$/.test(name)) return
-  throw new HeadraceError('option-invalid', `${what} must name a database: up to 64 letters, digits, underscores and hyphens.`)
+  if (isOwnSchemaName(name) && name.length <= 64) return
+  throw new HeadraceError('option-invalid', `${what} must name a database: up to 64 letters, digits, underscores, hyphens and spaces.`)
 }
 
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``

@@ -4,6 +4,7 @@ import { runQuery, columnSchemasOf } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import type { ForeignKey, TableCatalog, ValueType } from '../../table-contract.ts'
 import { literal } from '../methods/values.ts'
+import { quoteTableName } from './table-metadata.ts'
 
 /**
  * Builds an SQL expression that changes whenever a table's definition changes. Every such change rewrites one of these
@@ -18,7 +19,7 @@ const versionOf = (oid: string): string => `concat_ws(' ', ${oid}::oid, (select 
 const namesIn = (table: string, numbers: string): string =>
   `array(select attname from unnest(${numbers}) with ordinality k (n, place) join pg_attribute on attrelid = ${table} and attnum = n order by place)`
 
-const oidOf = (name: string): string => `to_regclass(${literal(`"${name.replace('.', '"."')}"`)})`
+const oidOf = (name: string): string => `to_regclass(${literal(quoteTableName(name))})`
 
 /** The placeholder for the default of a column that is `generated always as identity`. */
 const alwaysIdentity = 'always identity'

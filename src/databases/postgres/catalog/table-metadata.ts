@@ -8,6 +8,7 @@ import type { PostgresConnection } from '../../../connections/postgres/connectio
 import type { ValueType } from '../../table-contract.ts'
 import { type ColumnConstraints, type ConstraintTexts, constraintsOf } from './column-constraints.ts'
 import { valueTypeOf } from './declared-tables.ts'
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export interface ColumnType {
   /**
@@ -157,6 +158,9 @@ const staleTypeStates = /^(22...|3F000|42703|42704|42804|42883|42P01|42P10|42P21
  */
 const staleIndexStates = /^(21000|23505)$/
 
+/** Quotes a table name that may start with a schema and a dot. */
+export const quoteTableName = (name: string): string => quoteIdentifier(name).replace('.', '"."')
+
 export class TableMetadataCache {
   readonly #tables = new Map<string, TableMetadata>()
 
@@ -184,7 +188,7 @@ export class TableMetadataCache {
   /** Invalidates a table's cached metadata if stale metadata may have caused the error. Returns true in that case. */
   invalidateOnError(error: unknown, table: string): boolean {
     if (!HeadraceError.is(error)) return false
-    const quoted = `"${table.replace('.', '"."')}"`
+    const quoted = quoteTableName(table)
     const state = String(error.details?.['sqlState'])
     const isIndexError =
       staleIndexStates.test(state) && this.#tables.get(quoted)?.uniqueKeys.some(({ predicate }) => predicate !== null) === true

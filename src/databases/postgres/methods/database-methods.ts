@@ -37,6 +37,7 @@ import { withMoneyAsText } from './money.ts'
 import { rawStatement } from './raw-sql.ts'
 import { definitionChanged, sameType, typesCheck } from '../../../connections/postgres/errors.ts'
 import { withinSizeLimits } from '../../../connections/postgres/size-limits.ts'
+import { nameLiteral } from '../../../connections/postgres/schema.ts'
 import { arrayOf, asText } from './values.ts'
 
 export interface StatementResult {
@@ -84,7 +85,7 @@ export class DatabaseMethods {
 
   constructor(name: string) {
     this.#name = name
-    this.names = new IdentifierQuoter(name, { quote: '"', lengthMax: 63 })
+    this.names = new IdentifierQuoter(name, { quote: '"', lengthMax: 63, lengthUnit: 'bytes' })
   }
 
   sql(call: SqlCall): Statement {
@@ -96,7 +97,7 @@ export class DatabaseMethods {
     const statement = withinSizeLimits(this.#name, () => this.#unverified(withMoneyAsText(call, metadata), metadata))
     if (statement.needsChecksum !== true && !dropsMicroseconds(call, metadata.types)) return statement
     const hasDomains = [...metadata.types.values()].some(({ domainModifier }) => domainModifier !== null)
-    const checksum = definitionChecksum(`'${this.names.table(call.table).replaceAll("'", "''")}'::regclass`, hasDomains)
+    const checksum = definitionChecksum(`${nameLiteral(this.names.table(call.table))}::regclass`, hasDomains)
     const isCurrent = `(1 = (select (case when (${checksum}) = ${metadata.checksum} then '1' else '${definitionChanged}' end)::int))`
     return { ...statement, text: statement.text.replace(/^where \(true or .*$/m, (typeGuard) => `${typeGuard} and ${isCurrent}`) }
   }

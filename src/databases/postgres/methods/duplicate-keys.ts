@@ -7,6 +7,8 @@
  */
 import type { Row } from '../../contract.ts'
 import type { ColumnType, TableTypes } from '../catalog/table-metadata.ts'
+import { nameLiteral } from '../../../connections/postgres/schema.ts'
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 /** Returns true if two of the rows may have the same key. Returns false only if duplicates can be ruled out without querying the server. */
 export function mayHaveDuplicateKeys(key: readonly string[], rows: readonly Row[], types: TableTypes): boolean {
@@ -91,7 +93,9 @@ export const collateClause = ({ overridesCollation, collation }: ColumnType): st
  */
 export function inColumnCollation(value: string, table: string, column: string, columnType: ColumnType): string {
   if (columnType.overridesCollation) return `${value}${collateClause(columnType)}`
-  return columnType.collation === null || columnType.isExact ? value : `coalesce(${value}, (select "${column}" from ${table} where false))`
+  return columnType.collation === null || columnType.isExact
+    ? value
+    : `coalesce(${value}, (select ${quoteIdentifier(column)} from ${table} where false))`
 }
 
 /** Returns an SQL expression for an input row's value, as the column would compare it ('found') or store it ('stored'). */
@@ -100,7 +104,7 @@ export function asInColumn({ table, aliasOf }: InputRows, column: string, column
   const round = roundingFunctions.get(columnType.type)
   if (use === 'found' || round === undefined) return inColumnCollation(value, table, column, columnType)
   if (columnType.domainModifier !== null) return `pg_catalog.${round}(${value}, ${columnType.domainModifier})`
-  return `pg_catalog.${round}(${value}, (select atttypmod from pg_attribute where attrelid = '${table}'::regclass and attname = '${column}'))`
+  return `pg_catalog.${round}(${value}, (select atttypmod from pg_attribute where attrelid = ${nameLiteral(table)}::regclass and attname = ${nameLiteral(column)}))`
 }
 
 /**
@@ -108,8 +112,8 @@ export function asInColumn({ table, aliasOf }: InputRows, column: string, column
  * a unique index does so only with NULLS NOT DISTINCT. Servers before PostgreSQL 15 do not have that option.
  */
 function nullsDistinctSql({ table, key, aliasOf }: InputRows): string {
-  const numbers = `select attnum from pg_attribute where attrelid = indrelid and attname in ('${key.join("', '")}')`
-  const notDistinct = `select from pg_index i where indrelid = '${table}'::regclass and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'
+  const numbers = `select attnum from pg_attribute where attrelid = indrelid and attname in (${key.map(nameLiteral).join(', ')})`
+  const notDistinct = `select from pg_index i where indrelid = ${nameLiteral(table)}::regclass and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'
     and (indkey::int2[])[:indnkeyatts - 1] operator(pg_catalog.<@) array(${numbers})`
   return `case when num_nulls(${key.map(aliasOf).join(', ')}) > 0 and not exists (${notDistinct}) then nth end`
 }

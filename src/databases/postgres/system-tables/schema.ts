@@ -15,7 +15,6 @@ import type { PipelineStatement } from '../../../connections/postgres/pipeline.t
 import {
   hasTables,
   nameLiteral,
-  quoteIdentifier,
   refuseRowSecurity,
   rowSecuritySql,
   type TableLocation,
@@ -25,6 +24,7 @@ import {
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import { allPrivileges, systemTablesPlacement } from './tables.ts'
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 /**
  * The prefix of Headrace's table names in SQL statements, including the default schema. That schema is replaced with

@@ -1,5 +1,5 @@
 /** Defines Headrace's own tables in PostgreSQL, including the tables of home, as migration steps (`connections/migration-steps.ts`). */
-import { defaultSchema, type TableGroup, quoteIdentifier, schemasFor } from '../../../connections/postgres/schema.ts'
+import { defaultSchema, type TableGroup, schemasFor } from '../../../connections/postgres/schema.ts'
 import { postgresScript, raise, stepLocks } from '../../../connections/postgres/migration-steps.ts'
 import { sqlLiteral, type Tables, type VersionRecord } from '../../../connections/migration-steps.ts'
 import { claimGidOf, claimPrefix } from '../../sql/ownership-claim-key.ts'
@@ -7,6 +7,7 @@ import { systemTablesSql, tablePrivileges, versionInMeta, withAppSchema } from '
 import { homeTablePrivileges, homeTablesSql, locatedOutcomesSql, backlogIndexesSql } from './home-tables.ts'
 import { transactionSettings } from '../session-settings.ts'
 import { isFirstLayoutSql, upgradeSql } from './upgrade.ts'
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 const participantTablesSql = systemTablesSql({
   name: () => 'text collate "C"',

@@ -9,6 +9,7 @@ import { homeTablePrivilegesV1, homeTablePrivileges } from './home-tables.ts'
 import { describeMissingTables, type SystemSchema, usageProblem } from './schema.ts'
 import { allPrivileges, homeStepsProblem, homeStepsRemedy, systemTablesFor } from './tables.ts'
 import { upgradeProblem, upgradeRemedy } from './upgrade.ts'
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export interface CheckContext {
   readonly systemSchema: SystemSchema
@@ -159,5 +160,5 @@ function grantsOf(refused: readonly (readonly [table: string, right: string])[],
     const privileges = refused.flatMap(([name, privilege]) => (name === table ? [privilege.toUpperCase()] : [])).join(', ')
     tables.set(privileges, [...(tables.get(privileges) ?? []), table])
   }
-  return [...tables].map(([privileges, names]) => `GRANT ${privileges} ON ${names.join(', ')} TO "${account}";`).join(' ')
+  return [...tables].map(([privileges, names]) => `GRANT ${privileges} ON ${names.join(', ')} TO ${quoteIdentifier(account)};`).join(' ')
 }

@@ -7,6 +7,7 @@ import type { ReadDatabase, Row } from '../../contract.ts'
 import { runQuery, columnSchemasOf, idsAfter, tableChangedError } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import type { TableCatalog, ValueType } from '../../table-contract.ts'
+import { asciiLowerCase, quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
@@ -68,7 +69,7 @@ export const tableCatalog: TableCatalog = {
     ]
     return {
       name,
-      identity: name.toLowerCase(),
+      identity: asciiLowerCase(name),
       version,
       columns: columnSchemasOf(columnMetadata, checks, relations),
       primaryKey,
@@ -88,7 +89,7 @@ export const tableCatalog: TableCatalog = {
 
   async nextIds(database, { name }, column, count, above) {
     const [[highest], counters] = await Promise.all([
-      runQuery(database, `select max("${column}") as id from "${name}"`),
+      runQuery(database, `select max(${quoteIdentifier(column)}) as id from ${quoteIdentifier(name)}`),
       database.sql`select 1 from sqlite_master where name = 'sqlite_sequence'`,
     ])
     // AUTOINCREMENT guarantees that the id of a deleted row is never reused, so new ids must also exceed the counter in `sqlite_sequence`.

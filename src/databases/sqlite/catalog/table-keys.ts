@@ -9,6 +9,7 @@
 import type { Row } from '../../contract.ts'
 import { mentionedIn } from '../../sql/table-schema.ts'
 import { expressionsIn } from './declared-tables.ts'
+import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 /** A unique index of a table. Column names are in lower case. */
 interface UniqueKey {
@@ -100,7 +101,7 @@ export const isUniqueKey = ({ primary, unique }: TableKeyInfo, key: readonly str
   areSame(primary, key) || unique.some(({ columns }) => areSame(columns, key))
 
 const areSame = (columns: readonly string[], key: readonly string[]): boolean =>
-  columns.length === key.length && key.every((column) => columns.includes(column.toLowerCase()))
+  columns.length === key.length && key.every((column) => columns.includes(asciiLowerCase(column)))
 
 /** Returns the WHERE clause of a CREATE INDEX statement. A line break is appended, because the clause may end in a line comment. */
 function predicateOf(createIndex: string): string {

@@ -7,6 +7,7 @@
 import { mentionedIn } from '../../sql/table-schema.ts'
 import type { IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { isUniqueKey, predicatesOf, type TableKeyInfo } from '../catalog/table-keys.ts'
+import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 /** A statement that runs once for each input row. */
 export interface RowStatement {
@@ -60,7 +61,7 @@ export function updateOfExistingRow(names: IdentifierQuoter, info: TableKeyInfo,
   if (predicate !== undefined) {
     // Two rows conflict only if the partial index covers both the stored row and the row that would be inserted.
     const proposed = [...info.defaults].map(([name, defaultSql]) => {
-      const given = columns.find((column) => column.toLowerCase() === name)
+      const given = columns.find((column) => asciiLowerCase(column) === name)
       return `${given === undefined ? `(${defaultSql}\n)` : parameter(given)} as "${name.replaceAll('"', '""')}"`
     })
     conditions.push(

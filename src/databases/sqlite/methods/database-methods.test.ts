@@ -329,7 +329,7 @@ describe('values', () => {
 describe('names', () => {
   const bad = ['item; drop table item', 'item"', "item'", 'main.item', '', '1item', 'it em', 'x'.repeat(129), '*']
 
-  it('of tables are refused unless they are plain identifiers', async () => {
+  it('of tables are never read as SQL', async () => {
     for (const name of bad) {
       for (const running of [
         db.insertMany(name, [{ sku: 'a' }]),
@@ -344,7 +344,7 @@ describe('names', () => {
     }
   })
 
-  it('of columns are refused unless they are plain identifiers', async () => {
+  it('of columns are never read as SQL', async () => {
     for (const name of bad) {
       for (const running of [
         db.insertMany('item', [{ [name]: 'a' }]),

@@ -42,6 +42,7 @@ import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numb
 import { type PackedRows, packRows, withoutColumns } from './flattened-row-values.ts'
 import { type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
 import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
+import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 /** A call of a database method, with its row arguments in the form of `PackedRows`. */
 export type PackedCall = MethodCall<PackedRows>
@@ -217,7 +218,7 @@ export class DatabaseMethods {
         const key = keys.values.slice(start, start + by.length)
         const found = rowsOf(
           this.#database,
-          key.some(hasTinyFraction) ? this.#prepared(withTinyNumbers(text.split('?'), key)) : statement,
+          key.some(hasTinyFraction) ? this.#prepared(withTinyNumbers(splitAtPlaceholders(text), key)) : statement,
           keys.columns.map((column, position) => toParameter(key[position], column)),
         )
         const keyAt = found.columns.length - 1
@@ -259,7 +260,7 @@ export class DatabaseMethods {
     const keys = this.#keys.get(table)
     const rows = withoutGenerated(keys, given, key, add)
     const target = this.#names.table(table)
-    const isPrimary = (name: string): boolean => keys.primary.includes(name.toLowerCase())
+    const isPrimary = (name: string): boolean => keys.primary.includes(asciiLowerCase(name))
     const changed = changedColumns(key, nonKeyColumns(key, given.columns, this.#name), options, isPrimary).filter((name) =>
       rows.columns.includes(name),
     )
@@ -269,7 +270,8 @@ export class DatabaseMethods {
     })
     const conflict = ` on conflict (${this.#names.columns(key)})`
     // DO NOTHING does not return the conflicting row, so use an update that changes nothing.
-    if (returning !== undefined && changes.length === 0) changes.push(`"${key[0]}" = "${key[0]}"`)
+    if (returning !== undefined && changes.length === 0)
+      changes.push(`${this.#names.column(key[0] ?? '')} = ${this.#names.column(key[0] ?? '')}`)
     const action = ` do ${changes.length === 0 ? 'nothing' : `update set ${changes.join(', ')}`}`
     const predicates = predicatesOf(keys, key)
     const head = `insert into ${target} (${this.#names.columns(rows.columns)}) values `
@@ -384,7 +386,7 @@ export class DatabaseMethods {
         const forRow = hasTiny
           ? this.#prepared(
               withTinyNumbers(
-                text.split('?'),
+                splitAtPlaceholders(text),
                 positions.map((position) => values[start + position]),
               ),
             )
@@ -443,7 +445,7 @@ const insertOfOneRow = (head: string, columns: readonly string[], tail: string):
  */
 function withoutGenerated({ generated }: TableKeyInfo, rows: PackedRows, key: readonly string[], add: readonly string[] = []): PackedRows {
   const omitted = rows.columns.filter(
-    (column) => generated.includes(column.toLowerCase()) && !key.includes(column) && !add.includes(column),
+    (column) => generated.includes(asciiLowerCase(column)) && !key.includes(column) && !add.includes(column),
   )
   if (omitted.length === 0 || rows.columns.length - omitted.length <= key.length) return rows
   return withoutColumns(rows, (column) => omitted.includes(column))
@@ -497,6 +499,10 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
  */
 const hasTinyFraction = (value: SqlValue | undefined): boolean =>
   typeof value === 'number' && !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON
+
+/** Splits a statement at its placeholders. A question mark inside a quoted name is not a placeholder. */
+const splitAtPlaceholders = (text: string): string[] =>
+  text.replace(/"[^"]*"|'[^']*'|\?/g, (found) => (found === '?' ? '\0' : found)).split('\0')
 
 const withTinyNumbers = (parts: readonly string[], values: PackedRows['values']): string =>
   parts.reduce((text, part, index) => `${text}${hasTinyFraction(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)

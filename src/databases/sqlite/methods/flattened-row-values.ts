@@ -33,8 +33,10 @@ export function withoutColumns(rows: PackedRows, isOmitted: (column: string) => 
 export function unpackRows({ columns, values }: PackedRows): Row[] {
   const width = columns.length
   const rows: Row[] = []
+  // Assigning to `__proto__` would set the prototype, unless the row already has its own property with that name.
+  const hasProto = columns.includes('__proto__')
   for (let start = 0; start < values.length; start += width) {
-    const row: Record<string, SqlValue> = {}
+    const row: Record<string, SqlValue> = hasProto ? { ['__proto__']: null } : {}
     for (let index = 0; index < width; index++) row[columns[index] as string] = values[start + index] as SqlValue
     rows.push(row)
   }

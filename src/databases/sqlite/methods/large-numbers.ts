@@ -11,6 +11,7 @@ import type { Row, SqlValue } from '../../contract.ts'
 import { escapeForDisplay } from '../../../std/text/escape.ts'
 import type { IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import type { PackedRows } from './flattened-row-values.ts'
+import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 export const isLargeInteger = (value: SqlValue | undefined): value is number =>
   typeof value === 'number' && value !== (value | 0) && Number.isSafeInteger(value)
@@ -77,7 +78,7 @@ export class LegacyKeys {
   forLookup(table: string, keyColumns: readonly string[], rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
     if (info === null) return rows
-    const key = keyColumns.map(lower)
+    const key = keyColumns.map(asciiLowerCase)
     const isUnique = info.keys.some((each) => each.every((column) => key.includes(column)))
     return this.#applyLegacySpelling(table, info, key, rows, isUnique)
   }
@@ -121,7 +122,7 @@ export class LegacyKeys {
     isUnique: boolean,
   ): PackedRows {
     if (!key.some((column) => textColumns.has(column))) return rows
-    const columns = rows.columns.map(lower)
+    const columns = rows.columns.map(asciiLowerCase)
     const width = columns.length
     const spellings = columns.map((column, index) => {
       if (!textColumns.has(column) || !key.includes(column)) return null
@@ -179,5 +180,3 @@ export class LegacyKeys {
     process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_OLD_KEYS' })
   }
 }
-
-const lower = (name: string): string => name.toLowerCase()

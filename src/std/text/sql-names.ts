@@ -1,0 +1,20 @@
+/** The rules for the names of schemas, tables and columns that hold on every SQL engine. */
+import { isStorable } from './storable-text.ts'
+
+/** Returns true if `name` can be a quoted identifier. Control characters are refused, because catalogs print one definition per line. */
+export const isQuotableName = (name: unknown): name is string =>
+  typeof name === 'string' && name !== '' && isStorable(name) && !/\p{Cc}/u.test(name)
+
+/**
+ * Returns true if `name` can be the name of a schema for Headrace's own tables. Such a name also appears inside string
+ * literals and function bodies, so it may contain no quotes, backslashes or dollar signs.
+ */
+export const isOwnSchemaName = (name: unknown): name is string =>
+  typeof name === 'string' && /^[\p{L}\p{M}\p{N}_-]+(?: [\p{L}\p{M}\p{N}_-]+)*$/u.test(name)
+
+/** Quotes an identifier as standard SQL does. */
+export const quoteIdentifier = (name: string): string => `"${name.replaceAll('"', '""')}"`
+
+/** Converts a name to lower case as SQLite does, which changes only ASCII letters. */
+export const asciiLowerCase = (name: string): string =>
+  /[^ -~]/.test(name) ? name.replace(/[A-Z]/g, (letter) => letter.toLowerCase()) : name.toLowerCase()
