@@ -1,9 +1,12 @@
 /** Tests how the statements and transactions of an ORM behave inside a batch. Kysely stands for every ORM, because they share `OrmSession`. */
 import type { Kysely } from 'kysely'
-import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
+import { z } from 'zod'
 import { kyselyFor } from '../entries/kysely.ts'
 import { mysql } from '../entries/mysql.ts'
 import { sqlite } from '../entries/sqlite.ts'
+import { createTestApp } from '../entries/testing.ts'
+import { accept, command, defineApp } from '../index.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { blogSql } from './test-support/blog-tables.ts'
 import { ormEngines, type Shop, startShop, type Untyped } from './test-support/shop.ts'
@@ -158,3 +161,13 @@ for (const { engine, title, isMissing } of ormEngines) {
       })
   })
 }
+
+it("works on a test app's database, which refuses transaction()", async () => {
+  const handle = sqlite('shop', { schema: [blogSql.sqlite] })
+  const noop = command('noop', { input: z.null(), key: String, databases: { handle }, run: () => accept() })
+  const app = await createTestApp(defineApp({ name: 'shop', commands: [noop] }))
+  onTestFinished(() => app.stop())
+  const db = kyselyFor<Untyped>(handle)(app.database(handle))
+  expect(await add(db, 'a')).toMatchObject([{ insertId: 1n }])
+  await expect(db.transaction().execute((trx) => add(trx, 'b'))).rejects.toThrow('commits each call separately')
+})

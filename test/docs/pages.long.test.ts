@@ -29,6 +29,7 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/start/databases.md': {},
   'docs/start/testing.md': { TEST_POSTGRES_URL: 'postgres' },
   'docs/integrate/in-process.md': {},
+  'docs/integrate/orms.md': {},
   'docs/integrate/fastify.md': {},
   'docs/integrate/existing-app.md': { DATABASE_URL: 'postgres' },
   'docs/integrate/client.md': { APP_URL: 'app' },

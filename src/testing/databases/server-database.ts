@@ -8,6 +8,7 @@ import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { databaseOf, type MethodCall } from '../../databases/sql/database-method-calls.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { TestDatabase } from './contract.ts'
+import { refuseOrmTransaction } from './orm-transactions.ts'
 
 /** Creates Headrace's tables and the app's `schema` in the scratch database that `handle` refers to. */
 export async function onServer(handle: ParticipantHandle, { name: app, options }: Definition): Promise<TestDatabase> {
@@ -39,7 +40,10 @@ export async function onServer(handle: ParticipantHandle, { name: app, options }
   return {
     handle,
     open(lifetime) {
-      database ??= databaseOf((call) => turn.use(() => lifetime.call(() => runInTransaction(call))))
+      database ??= databaseOf(async (call) => {
+        refuseOrmTransaction(call)
+        return turn.use(() => lifetime.call(() => runInTransaction(call)))
+      })
       return database
     },
     close: () => participant.close(),

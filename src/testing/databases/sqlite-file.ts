@@ -7,6 +7,7 @@ import { writeHandle } from '../../databases/sqlite/database-handles.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { retryWhileLocked } from '../../home/sqlite/file.ts'
 import type { TestDatabase } from './contract.ts'
+import { refuseOrmTransaction } from './orm-transactions.ts'
 
 export function inSqliteFile({ name, options: { schema } }: DatabaseHandle, folder: string): TestDatabase {
   let opened: { readonly database: Database; close(): void } | undefined
@@ -19,6 +20,7 @@ export function inSqliteFile({ name, options: { schema } }: DatabaseHandle, fold
       const database = writeHandle((call) =>
         retryWhileLocked(name, () => {
           lifetime.throwIfClosed()
+          refuseOrmTransaction(call)
           // A single statement is atomic by itself, and some statements, such as VACUUM, are refused in a transaction.
           return call.method === 'sql' ? methods.run(call) : inTransaction(file, () => methods.run(call))
         }),

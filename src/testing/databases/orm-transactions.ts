@@ -1,0 +1,11 @@
+import type { MethodCall } from '../../databases/sql/database-method-calls.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+
+/** Throws 'statement-refused' if the call belongs to an ORM's `transaction()`, which needs an enclosing transaction. */
+export function refuseOrmTransaction(call: MethodCall<unknown>): void {
+  if (call.method === 'sql' && call.orm?.savepoint !== undefined)
+    throw new HeadraceError(
+      'statement-refused',
+      "The ORM's transaction() is not available on a test app's database(), which commits each call separately. Make the calls without it.",
+    )
+}
