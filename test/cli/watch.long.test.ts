@@ -197,7 +197,7 @@ test.each(['@/db', 'src/db', '#db'])('an unresolved import of %s does not sugges
   const { cwd } = project({ 'app.ts': `import '${name}'` })
   mkdirSync(join(cwd, 'src'))
   const { stderr } = await headrace(['start', 'app.ts', '--port', '0'], { cwd })
-  expect(stderr).toContain('relative path')
+  expect(stderr).toContain('"paths" in')
   expect(stderr).not.toContain('npm install')
 })
 
