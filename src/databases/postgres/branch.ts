@@ -41,7 +41,8 @@ import {
 import { mergeRowResults } from './methods/partial-indexes.ts'
 import { restoreZoneSql, sessionSettingsSql, transactionSettings, transactionSettingsQuery, setUtcSql } from './session-settings.ts'
 import { PipelinedCalls } from './pipelined-calls.ts'
-import type { Statement, DatabaseMethods } from './methods/database-methods.ts'
+import type { DatabaseMethods } from './methods/database-methods.ts'
+import type { Statement } from './methods/statement.ts'
 
 /** How long ROLLBACK may take, in milliseconds. After that time the connection is closed, which also rolls the transaction back. */
 const rollbackTimeoutMs = 2_000

@@ -1,0 +1,39 @@
+/** Describes a statement that a database method sends, and how its result becomes the method's return value. */
+import type { Row } from '../../contract.ts'
+import type { HeadraceError } from '../../../std/errors/errors.ts'
+import { assertAllReturned, positionsOf } from '../../sql/returning.ts'
+
+export interface StatementResult {
+  readonly rows: Row[]
+  readonly rowCount: number | null
+}
+
+export interface Statement {
+  readonly text: string
+  readonly values: readonly (string | Buffer | null)[]
+  /**
+   * Additional parameter lists, for a call whose rows cannot share one statement (`repeated-keys.ts`). The statement
+   * runs once with each list, in order, and finally with `values`.
+   */
+  readonly earlierValues?: readonly Statement['values'][]
+  /** True if the statement is correct only while the table's cached constraints and generated columns are current. */
+  readonly needsChecksum?: boolean
+  /** See `PipelineStatement`. */
+  readonly rows: boolean | 'text'
+  /** Converts the statement's result into the return value of the database method. */
+  read(result: StatementResult): Row[] | number
+  /** Translates a server error into the error that the database method rejects with. Returns null to keep the server's error. */
+  mapError?(error: unknown): HeadraceError | null
+  /** Returns true if it has handled the error, which is then not a vote to abort. */
+  recover?(error: unknown): boolean
+}
+
+export const readRows = ({ rows }: StatementResult): Row[] => rows
+export const readCount = ({ rowCount }: StatementResult): number => rowCount ?? 0
+
+export const readAllReturned =
+  (inputRows: readonly Row[], table: string) =>
+  ({ rows }: StatementResult): Row[] => {
+    assertAllReturned(rows, positionsOf(inputRows), table)
+    return rows
+  }
