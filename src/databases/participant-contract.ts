@@ -94,6 +94,10 @@ export interface Branch {
    * 'row-locked'. A rollback to a savepoint cannot recover from that error.
    */
   waitForRows?(ms: number): Promise<void>
+  /** Ends the scope of one command in this branch. See `Batch.endScope` in `home/contract.ts`. */
+  endScope?(waits: boolean): Promise<void>
+  /** See `Batch.wroteCheckedTable` in `home/contract.ts`. */
+  readonly wroteCheckedTable?: boolean
   /** Sets a savepoint, so that the statements after it can be rolled back separately. Savepoints do not nest. */
   savepoint(): Promise<void>
   /** Rolls back to the savepoint. The savepoint remains, and can be used again. */
@@ -173,6 +177,12 @@ export interface LockHolder {
   readonly endedBy: string | null
 }
 
+export interface ReadScope {
+  readonly database: ReadDatabase
+  /** Never rejects. */
+  close(): Promise<void>
+}
+
 export interface Participant {
   readonly name: string
   readonly engine: string
@@ -182,6 +192,8 @@ export interface Participant {
   readonly canDecide: boolean
   /** Reads committed data, outside of any transaction. */
   readonly reader: ReadDatabase
+  /** Returns a reader for one query. Its reads see the settings that earlier reads have made, until `close` undoes them. */
+  openReadScope?(): ReadScope
 
   begin(start: BranchStart): Promise<Branch>
 

@@ -92,6 +92,11 @@ export interface TableSchema {
    */
   readonly cascades: 'parent' | 'child' | null
   /**
+   * Set if a write may be checked only at the commit. 'keys' stands for foreign keys from or to the table, and for
+   * unique and exclusion constraints. 'triggers' stands for constraint triggers, which may check anything.
+   */
+  readonly deferred?: 'keys' | 'triggers' | null
+  /**
    * Maps a column to the sequence that generates its values. Null if the engine has no sequences, and continues from
    * the highest value instead.
    */

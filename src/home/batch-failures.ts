@@ -70,6 +70,16 @@ export class BatchFailures {
     )
   }
 
+  /** Records a failure at the end of a command's scope. The end usually sends nothing, so it does not count as a round trip. */
+  async trackScopeEnd(ended: Promise<void>): Promise<void> {
+    try {
+      await ended
+    } catch (error) {
+      this.first ??= lockWaitAsRowLocked(error)
+      throw this.first
+    }
+  }
+
   /**
    * Tracks a rollback to a savepoint. A successful rollback clears the recorded failure. If the rollback fails with a
    * retryable error, such as a lost connection, that error replaces the command's failure.

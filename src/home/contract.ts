@@ -10,7 +10,7 @@
  * - Only one batch runs at a time. Other writes wait until the batch ends.
  */
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
-import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
+import type { Decision, DecisionLog, ReadScope } from '../databases/participant-contract.ts'
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 import type { HealthProbe } from '../std/async/health-probe.ts'
 
@@ -242,6 +242,19 @@ export interface Batch {
   pipelineCalls?<T>(calls: () => T, withCommit: boolean): T
   /** The number of round trips to database servers that the batch's calls have made so far. */
   readonly roundTrips?: number
+  /**
+   * Ends the scope of one command, or of commands that were applied together, after the calls made so far. Deferred
+   * constraints are checked, and then the settings that the scope has changed are undone. A commit ends the last scope.
+   *
+   * If `waits` is true, a violation rejects this call, and a rollback to a savepoint can undo it. Otherwise a database
+   * server may get the check with its next message, which saves a round trip. A violation then fails the whole batch.
+   */
+  endScope?(waits: boolean): Promise<void>
+  /**
+   * True if the current scope wrote a table with a constraint trigger, or with a deferrable unique or exclusion
+   * constraint. Such a constraint may accept the rows of several commands, although it would refuse one of them alone.
+   */
+  readonly wroteCheckedTable?: boolean
   /** Sets a savepoint on all databases of the batch, so that later changes can be rolled back separately. */
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
@@ -537,6 +550,8 @@ export type OpenHome = (options: HomeOptions) => Promise<Home>
 export interface Readers {
   /** Returns the read-only connection to the database whose handle has this name. */
   database(name: string): ReadDatabase
+  /** Returns a reader for one query, if reads on this database can change settings. See `Participant.openReadScope`. */
+  openScope?(name: string): ReadScope | undefined
   /** Reports how many times the connection to home has timed out. If the count has changed, later reads use new connections. */
   observeTimeouts(timeoutCount: number): void
   close(): Promise<void>

@@ -1,12 +1,20 @@
 /** Opens the read-only connections that queries use to read an app's databases. */
 import type { ReadDatabase } from '../databases/contract.ts'
+import type { ReadScope } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { OpenReaders } from './contract.ts'
 import { fileOf, isOnServer } from './file-locations.ts'
 import { openFileReader } from './sqlite/committed-data-reader.ts'
 
+interface Reader {
+  readonly database: ReadDatabase
+  openScope?(): ReadScope | undefined
+  markConnectionsSuspect?(): unknown
+  close(): void | Promise<void>
+}
+
 export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
-  const readers = new Map<string, { readonly database: ReadDatabase; markConnectionsSuspect?(): unknown; close(): void | Promise<void> }>()
+  const readers = new Map<string, Reader>()
   let knownTimeoutCount = 0
   const closeAll = async (): Promise<void> => {
     await Promise.all([...readers.values()].map(async (reader) => reader.close()))
@@ -19,6 +27,7 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
         const participant = await handle.connect()
         readers.set(handle.name, {
           database: participant.reader,
+          openScope: () => participant.openReadScope?.(),
           markConnectionsSuspect: () => participant.doubt?.(),
           close: () => participant.close(),
         })
@@ -34,6 +43,7 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
       if (reader === undefined) throw new HeadraceError('internal', `There is no database '${name}' in this app.`)
       return reader.database
     },
+    openScope: (name) => readers.get(name)?.openScope?.(),
     observeTimeouts(timeoutCount) {
       if (timeoutCount !== knownTimeoutCount) for (const reader of readers.values()) reader.markConnectionsSuspect?.()
       knownTimeoutCount = timeoutCount

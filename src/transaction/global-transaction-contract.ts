@@ -56,6 +56,10 @@ export interface GlobalTransaction extends AsyncDisposable {
    * database is slow or has failed. In both cases, the code that made the call is not at fault.
    */
   isBeginning?(): boolean
+  /** Ends the scope of one command in every branch. Only an app's batches call this. */
+  endScope?(waits: boolean): Promise<void>
+  /** True if the current scope wrote a table whose constraints must be checked for each command separately. */
+  readonly wroteCheckedTable?: boolean
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
   /** Releases the savepoint. If a statement has failed since the savepoint, throws that statement's error and leaves the savepoint open. */

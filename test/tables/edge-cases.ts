@@ -251,9 +251,10 @@ export function describeEdgeCases(engine: Engine): void {
     })
 
     if (engine === 'mariadb') return
-    it('checks a deferred foreign key only when it commits', async () => {
+    it('checks a deferred foreign key at the end of each command', async () => {
       const shop = await start(engine, family('deferrable initially deferred'))
-      expect(await shop.batch(insert({ id: 2, a: 3 }, 'b'), insert({ id: 3 }))).toEqual([null, null])
+      expect(await shop.batch(insert({ id: 2, a: 3 }, 'b'), insert({ id: 3 }))).toEqual(['violation', null])
+      expect(await shop.batch(inTurn(insert({ id: 2, a: 5 }, 'b'), insert({ id: 5 })))).toEqual([null])
       expect(await shop.batch(insert({ id: 3, a: 4 }, 'b'))).toEqual(['violation'])
     })
   })

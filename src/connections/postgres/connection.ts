@@ -262,6 +262,11 @@ export class PostgresConnection {
     this.#state.wasExposed = true
   }
 
+  /** Marks the session's settings as unknown, so that `applySettings` applies them again. */
+  forgetSettings(): void {
+    this.#state.settings &&= ''
+  }
+
   /** True if app code has had access to the client. The session may then have lost the settings that it got when it was opened. */
   get wasExposed(): boolean {
     return this.#state.wasExposed

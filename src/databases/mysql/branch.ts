@@ -171,6 +171,10 @@ export class MysqlBranch implements Branch {
     })
   }
 
+  async endScope(): Promise<void> {
+    this.#lastCall = this.#lastCall.then(() => this.#methods.endScope())
+  }
+
   savepoint(): Promise<void> {
     return this.#enqueue(async (options) => {
       // Refuse a savepoint after a failure, because a rollback to that savepoint would clear the failure without undoing the failed call.

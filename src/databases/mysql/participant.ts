@@ -16,6 +16,7 @@ import type {
   LockHolder,
   Participant,
   PreparedBranch,
+  ReadScope,
 } from '../participant-contract.ts'
 import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './configuration-checks.ts'
@@ -23,7 +24,8 @@ import type { MysqlDriver } from '../../connections/mysql/driver.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { findLockHolders } from './lock-holders.ts'
 import { migrateDatabase, migrationText, moveDatabase } from './system-tables/migrate.ts'
-import { readerOf } from '../sql/database-method-calls.ts'
+import { refuseEarlierVariables } from './methods/user-variables.ts'
+import { type MethodCall, readerOf } from '../sql/database-method-calls.ts'
 import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/system-tables.ts'
 import { IdentifierQuoter } from '../sql/validate-sql-input.ts'
 import { checkEpochs, decisionInsert, deleteByGid, epochStatements, markedRead, refuseOutdated, xidOf } from './system-tables/statements.ts'
@@ -104,20 +106,31 @@ export class MysqlParticipant implements Participant {
       withConnection: (run) => this.#pools.withConnection(run),
       detach: (gid) => this.#pools.detach(gid),
     })
-    this.reader = readerOf(async (call) => {
-      const read = (): Promise<Row[] | number> =>
-        this.#pools.withUnverifiedConnection(
-          (connection) => this.#readMethods().run(call, connection, { timeoutMs: options.statementTimeoutMs }),
-          true,
-        )
-      try {
-        return await read()
-      } catch (error) {
-        // The table was altered, so retry once with reloaded table metadata.
-        if (HeadraceError.is(error) && error.code === 'sql-conflict') return read()
-        throw error
-      }
+    this.reader = readerOf((call) => this.#read(call))
+  }
+
+  openReadScope(): ReadScope {
+    const variables = new Set<string>()
+    const database = readerOf(async (call) => {
+      refuseEarlierVariables(call, variables, this.name)
+      return this.#read(call)
     })
+    return { database, close: async () => {} }
+  }
+
+  async #read(call: MethodCall): Promise<Row[] | number> {
+    const read = (): Promise<Row[] | number> =>
+      this.#pools.withUnverifiedConnection(
+        (connection) => this.#readMethods().run(call, connection, { timeoutMs: this.#options.statementTimeoutMs }),
+        true,
+      )
+    try {
+      return await read()
+    } catch (error) {
+      // The table was altered, so retry once with reloaded table metadata.
+      if (HeadraceError.is(error) && error.code === 'sql-conflict') return read()
+      throw error
+    }
   }
 
   async begin(start: BranchStart): Promise<Branch> {

@@ -23,7 +23,7 @@ import { recoverInSavepoint } from '../sql/orm-statements.ts'
 import { scopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { epochOutdatedError } from '../sql/system-tables.ts'
-import { lostInCommit, sqlState } from '../../connections/postgres/errors.ts'
+import { lostInCommit, type QueryPhase, sqlState } from '../../connections/postgres/errors.ts'
 import type { TableMetadataCache } from './catalog/table-metadata.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import { noResult, type PipelineStatement, type Result } from '../../connections/postgres/pipeline.ts'
@@ -39,7 +39,18 @@ import {
   raiseEpochsPart,
 } from './system-tables/statements.ts'
 import { mergeRowResults } from './methods/partial-indexes.ts'
-import { restoreZoneSql, sessionSettingsSql, transactionSettings, transactionSettingsQuery, setUtcSql } from './session-settings.ts'
+import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
+import { catalogFor } from './scopes/name-resolution.ts'
+import type { Setting } from './scopes/restore-settings.ts'
+import type { TriggerSummary } from './scopes/trigger-summary.ts'
+import {
+  restoreZoneSql,
+  sessionSettingsSql,
+  settings,
+  transactionSettings,
+  transactionSettingsQuery,
+  setUtcSql,
+} from './session-settings.ts'
 import { PipelinedCalls } from './pipelined-calls.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
@@ -66,6 +77,9 @@ export interface BranchContext {
    * set in each transaction.
    */
   readonly isShared: boolean
+  /** The settings that other clients have made in a shared session. */
+  readonly sharedSettings: readonly Setting[]
+  readonly triggers: TriggerSummary
   readonly beforePrepare: () => void
 }
 
@@ -108,6 +122,11 @@ export class PostgresBranch implements Branch {
   #pipelined: PipelinedCalls | null = null
   /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
+  readonly #scope: CommandScope
+  /** The lock timeout that has replaced the branch's initial timeout, in milliseconds. */
+  #lockTimeoutMs: number | null = null
+  /** Resolves when the server has reported the role and the search path after the last statement that may have changed them. */
+  #resolving: Promise<void> | null = null
 
   private constructor(context: BranchContext) {
     const { name, connection, catalog, methods, start, isolation, idleTimeoutMs, setsSessionTimeouts, isShared, beforePrepare } = context
@@ -132,6 +151,18 @@ export class PostgresBranch implements Branch {
       ...timeouts.map((timeout) => cachedPart(`set local ${timeout}`)),
       ...(lacksSettings ? settingParts : []),
     ]
+    this.#scope = new CommandScope({
+      triggers: context.triggers,
+      sessionSettings: () => {
+        if (!setsSessionTimeouts) connection.forgetSettings()
+        return isShared ? context.sharedSettings : [...settings, ...(setsSessionTimeouts ? timeoutsOf(start, idleTimeoutMs) : [])]
+      },
+      localSettings: () => [
+        ...(isShared ? settings : []),
+        ...(setsSessionTimeouts ? [] : timeoutsOf(start, idleTimeoutMs)),
+        ...(this.#lockTimeoutMs === null ? [] : [['lock_timeout', String(this.#lockTimeoutMs)] as const]),
+      ],
+    })
     this.database = databaseOf((call) => this.runCall(call))
   }
 
@@ -250,19 +281,40 @@ export class PostgresBranch implements Branch {
       if (parts.length === 0) return
       this.#assertCanSend('a statement')
       const preamble = this.#takePreamble()
-      message.resolve((await this.#connection.sendPipeline([...preamble, ...parts], 'statement', this.#deadlineMs)).slice(preamble.length))
+      message.resolve((await this.#sendMessage([...preamble, ...parts], 'statement')).slice(preamble.length))
     } catch (error) {
       message.rejectAll(error)
     }
   }
 
   waitForRows(ms: number): Promise<void> {
-    return this.#control(`set local lock_timeout = ${Math.ceil(ms)}`)
+    this.#lockTimeoutMs = Math.ceil(ms)
+    return this.#control([`set local lock_timeout = ${this.#lockTimeoutMs}`], true)
+  }
+
+  get wroteCheckedTable(): boolean {
+    return this.#scope.wroteCheckedTable
+  }
+
+  async endScope(waits: boolean): Promise<void> {
+    this.#assertOpen()
+    this.#sendQueue = this.#sendQueue.then(() => this.#scope.end())
+    if (!waits) return
+    await this.#sendQueue
+    await this.#awaitRunning()
+    this.#assertCanSend('a statement')
+    const parts = this.#scope.takeEnding()
+    if (parts.length === 0) return
+    try {
+      await this.#sendMessage(parts, 'statement')
+    } catch (error) {
+      throw this.#fail(error, undefined)
+    }
   }
 
   async savepoint(): Promise<void> {
     // Savepoints do not nest, so release the previous savepoint before setting a new one.
-    await this.#control(...(this.#hasSavepoint ? ['release savepoint headrace'] : []), 'savepoint headrace')
+    await this.#control([...(this.#hasSavepoint ? ['release savepoint headrace'] : []), 'savepoint headrace'], true)
     this.#hasSavepoint = true
   }
 
@@ -270,7 +322,7 @@ export class PostgresBranch implements Branch {
     this.#assertOpen()
     if (!this.#hasSavepoint) return
     this.#hasSavepoint = false
-    await this.#control('release savepoint headrace')
+    await this.#control(['release savepoint headrace'], false)
   }
 
   async rollbackToSavepoint(): Promise<void> {
@@ -281,9 +333,11 @@ export class PostgresBranch implements Branch {
     // After one lock timeout, stop waiting for locked rows. The batch is then delayed only once, however many of its commands
     // need a locked row.
     const shortLockTimeout = this.#failure?.code === 'row-locked' ? ['set local lock_timeout = 1'] : []
+    if (shortLockTimeout.length > 0) this.#lockTimeoutMs = 1
     this.#failure = this.#abortError
     this.#lockToken = {}
-    await this.#control('rollback to savepoint headrace', ...shortLockTimeout)
+    await this.#control(['rollback to savepoint headrace', ...shortLockTimeout], false)
+    this.#scope.rollBack()
   }
 
   async prepare(): Promise<void> {
@@ -327,8 +381,10 @@ export class PostgresBranch implements Branch {
       // From here on, the branch cannot be cancelled. Cancelling would leave it unknown whether the prepare or commit succeeded.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
-      const preamble = [...this.#takePreamble(), ...(pipelined?.parts ?? []), syncCommitPart]
-      const results = await connection.sendPipeline([...preamble, ...qualified], action, this.#deadlineMs)
+      // An app that has used the raw client manages the session's settings itself.
+      const lastScope = this.#client === null ? this.#scope.finalParts() : []
+      const preamble = [...this.#takePreamble(), ...(pipelined?.parts ?? []), ...lastScope, syncCommitPart]
+      const results = await this.#sendMessage([...preamble, ...qualified], action)
       const command = results.at(-1)?.command
       // In a failed transaction, COMMIT and PREPARE TRANSACTION both return without an error, but with the command tag ROLLBACK.
       if (command !== action.toUpperCase())
@@ -411,40 +467,61 @@ export class PostgresBranch implements Branch {
     return this.#send(
       call.method !== 'selectIn' && call.method !== 'selectKeys',
       async () => {
-        const types = await this.#catalog.get(this.#methods.names.table(table), columns, this.#connection, this.#deadlineMs)
+        if (this.#resolving !== null) await this.#resolving
+        const types = await this.#currentCatalog.get(this.#methods.names.table(table), columns, this.#connection, this.#deadlineMs)
         return this.#methods.statement(call, types)
       },
-      table,
+      call,
     )
   }
 
   #runSql(call: SqlCall): Promise<Row[] | number> {
     const { orm } = call
-    return this.#send(!isPlainRead(call.parts), async () => {
-      const statement = this.#methods.sql(call)
-      if (orm?.savepoint === 'rollback') this.#lockToken = {}
-      return orm?.recover === undefined ? statement : { ...statement, recover: (error) => recoverInSavepoint(orm, error) }
-    })
+    return this.#send(
+      !isPlainRead(call.parts),
+      async () => {
+        const statement = this.#methods.sql(call)
+        if (orm?.savepoint === 'rollback') this.#lockToken = {}
+        return orm?.recover === undefined ? statement : { ...statement, recover: (error) => recoverInSavepoint(orm, error) }
+      },
+      call,
+    )
   }
 
-  async #control(...texts: string[]): Promise<void> {
-    await this.#send(
-      false,
-      async () => ({ text: texts.at(-1) ?? '', values: [], rows: false, read: () => 0 }),
-      undefined,
-      texts.slice(0, -1),
-    )
+  get #currentCatalog(): TableMetadataCache {
+    return catalogFor(this.#catalog, this.#scope.resolution)
+  }
+
+  /** Sends statements that control the transaction. If `opensScope` is true, the end of the previous scope is sent first. */
+  async #control(texts: readonly string[], opensScope: boolean): Promise<void> {
+    const statement = async (): Promise<Statement> => ({ text: texts.at(-1) ?? '', values: [], rows: false, read: () => 0 })
+    await this.#send(false, statement, undefined, texts.slice(0, -1), opensScope)
+  }
+
+  async #sendMessage(parts: readonly ObservedStatement[], phase: QueryPhase): Promise<Result[]> {
+    const results = await this.#connection.sendPipeline(parts, phase, this.#deadlineMs)
+    for (let index = 0; index < parts.length; index++) parts[index]?.onResult?.(results[index] ?? noResult)
+    return results
   }
 
   /**
    * Sends statements in the order of the calls. Waits for the previous response only if the driver does not support
    * pipelining. If any statement fails, the branch votes to abort the transaction.
    */
-  #send(writes: boolean, buildStatement: () => Promise<Statement>, table?: string, before?: readonly string[]): Promise<Row[] | number> {
+  #send(
+    writes: boolean,
+    buildStatement: () => Promise<Statement>,
+    call?: MethodCall,
+    before?: readonly string[],
+    opensScope = true,
+  ): Promise<Row[] | number> {
     if (this.#state !== 'open') return Promise.reject(this.#closedError())
+    const table = call === undefined || call.method === 'sql' ? undefined : call.table
     const sent = this.#sendQueue.then(async () => {
       this.#assertCanSend('a statement')
       if (writes) this.#wrote = true
+      // The metadata of a table must not be read under the settings of the previous scope.
+      if (table !== undefined && this.#scope.needsReset) await this.#sendMessage(this.#scope.takeEnding(), 'statement')
       const statement = await buildStatement()
       this.#assertCanSend('a statement')
       const { text, values, rows, earlierValues } = statement
@@ -456,22 +533,30 @@ export class PostgresBranch implements Branch {
       // it in a failed transaction.
       const first = before ?? (zone === null ? [] : [setUtcSql])
       const pipelined = this.#pipelined
+      const ending = opensScope ? this.#scope.takeEnding() : []
+      if (text === 'savepoint headrace') this.#scope.savepoint()
+      const around = call === undefined || this.#client !== null ? null : this.#scope.record(call, writes)
+      const cacheable = call === undefined || !this.#scope.hasOtherSchemas
       const parts = [
         ...(pipelined === null ? this.#takePreamble() : []),
+        ...ending,
         ...first.map(cachedPart),
-        { text, values, cacheable: true, rows, locks },
+        ...(around?.before ?? []),
+        { text, values, cacheable, rows, locks },
       ]
       const all =
         earlierValues === undefined
           ? parts
-          : [...parts.slice(0, -1), ...earlierValues.map((each) => ({ text, values: each, cacheable: true, rows })), ...parts.slice(-1)]
-      const message = zone === null ? all : [...all, zone]
-      const result = (pipelined?.add(message) ?? this.#connection.sendPipeline(message, 'statement', this.#deadlineMs)).then((results) =>
+          : [...parts.slice(0, -1), ...earlierValues.map((each) => ({ text, values: each, cacheable, rows })), ...parts.slice(-1)]
+      const after = zone === null ? (around?.after ?? []) : [zone]
+      const message = after.length === 0 ? all : [...all, ...after]
+      const result = (pipelined?.add(message) ?? this.#sendMessage(message, 'statement')).then((results) =>
         earlierValues === undefined
           ? (results[parts.length - 1] ?? noResult)
           : mergeRowResults(results.slice(parts.length - 1, all.length)),
       )
       result.catch(() => undefined)
+      if (pipelined === null && around !== null && around.after.length > 0) this.#resolving = result.then(noop, noop)
       return { result, statement }
     })
     this.#sendQueue = sent.then(
@@ -511,7 +596,7 @@ export class PostgresBranch implements Branch {
     if (HeadraceError.is(error) && error.code === 'transaction-closed') return error
     const mapped = this.#abortError === null ? this.#systemSchema.mapError(error) : withLockedTable(this.#abortError, error)
     this.#failure ??= HeadraceError.is(mapped) ? mapped : new HeadraceError('internal', String(mapped), { cause: mapped })
-    if (table !== undefined) this.#catalog.invalidateOnError(error, table)
+    if (table !== undefined) this.#currentCatalog.invalidateOnError(error, table)
     return mapped
   }
 
@@ -567,8 +652,11 @@ function withLockedTable(reason: HeadraceError, error: unknown): HeadraceError {
   })
 }
 
-const timeoutSettingsOf = ({ statementTimeoutMs, lockTimeoutMs }: BranchStart, idleTimeoutMs: number): string[] => [
-  `statement_timeout = ${statementTimeoutMs}`,
-  `lock_timeout = ${lockTimeoutMs ?? 'default'}`,
-  `idle_in_transaction_session_timeout = ${idleTimeoutMs}`,
+const timeoutsOf = ({ statementTimeoutMs, lockTimeoutMs }: BranchStart, idleTimeoutMs: number): Setting[] => [
+  ['statement_timeout', String(statementTimeoutMs)],
+  ['lock_timeout', lockTimeoutMs === undefined ? null : String(lockTimeoutMs)],
+  ['idle_in_transaction_session_timeout', String(idleTimeoutMs)],
 ]
+
+const timeoutSettingsOf = (start: BranchStart, idleTimeoutMs: number): string[] =>
+  timeoutsOf(start, idleTimeoutMs).map(([name, value]) => `${name} = ${value ?? 'default'}`)

@@ -18,6 +18,7 @@ import type {
   Participant,
   PartitionEpoch,
   PreparedBranch,
+  ReadScope,
 } from '../participant-contract.ts'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { abortError } from '../sql/abort-error.ts'
@@ -49,6 +50,8 @@ import {
 import { arrayOf } from './methods/values.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { postgresReader } from './query-reader.ts'
+import { type Setting, sharedSessionSettings } from './scopes/restore-settings.ts'
+import { TriggerSummary } from './scopes/trigger-summary.ts'
 import { mentionsAddedTable, upgradeProblem, upgradeRemedy } from './system-tables/upgrade.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
 import {
@@ -77,6 +80,7 @@ export class PostgresParticipant implements Participant {
   readonly engine = 'postgres'
   readonly canDecide = true
   readonly reader: ReadDatabase
+  readonly openReadScope: () => ReadScope
   /**
    * Inserts the schema name into statements on Headrace's tables. Callers of `acquireConnection` must pass their
    * statements through this object.
@@ -86,6 +90,7 @@ export class PostgresParticipant implements Participant {
   readonly #branches: Connections
   readonly #readers: Connections | null
   readonly #catalog = new TableMetadataCache()
+  readonly #triggers = new TriggerSummary()
   readonly #methods: DatabaseMethods
   readonly #prepared: PreparedBranches
   readonly #callDeadlineMs: number
@@ -109,13 +114,15 @@ export class PostgresParticipant implements Participant {
       queryRows: (text, values) => this.#queryRows(text, values),
       runDurably: (connection, text) => this.#runDurably(connection, text),
     })
-    this.reader = postgresReader({
+    const { reader, openScope } = postgresReader({
       name,
       connections: readers ?? branches,
       catalog: this.#catalog,
       methods: this.#methods,
       statementTimeoutMs: options.statementTimeoutMs,
     })
+    this.reader = reader
+    this.openReadScope = openScope
   }
 
   /**
@@ -137,7 +144,10 @@ export class PostgresParticipant implements Participant {
     }
     const connection = await this.#branches.acquireForBranch(start.signal)
     this.#preparedMax = connection.serverInfo.preparedMax
+    const isShared = !this.#branches.pool.isOwn || connection.serverInfo.pooled
+    let sharedSettings: readonly Setting[] = []
     try {
+      if (isShared) sharedSettings = await sharedSessionSettings(connection, this.#callDeadlineMs)
       if (!this.#isVerified || !this.systemSchema.isResolved) await this.#verifyVersion(connection)
       if (this.systemSchema.isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
       // The signal may have been aborted during the calls above.
@@ -147,7 +157,6 @@ export class PostgresParticipant implements Participant {
       throw this.systemSchema.mapError(error)
     }
     const { isolation, idleTimeoutMs, lockTimeoutMs } = this.#options
-    const isShared = !this.#branches.pool.isOwn || connection.serverInfo.pooled
     // Set the statement timeout for the whole session only if it is also long enough for calls such as COMMIT PREPARED, which use
     // the same connections.
     const setsSessionTimeouts = !isShared && start.statementTimeoutMs >= Math.max(sessionTimeoutMsMin, 2 * lockTimeoutMs)
@@ -162,6 +171,8 @@ export class PostgresParticipant implements Participant {
       idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       setsSessionTimeouts,
       isShared,
+      sharedSettings,
+      triggers: this.#triggers,
       beforePrepare: () => {
         this.#branches.reserve()
         this.#prepared.markPreparedHere(start.gid)

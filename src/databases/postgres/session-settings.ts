@@ -7,7 +7,7 @@
  * `standard_conforming_strings`. None of Headrace's statements depends on those settings.
  */
 
-const settings = Object.entries({
+export const settings = Object.entries({
   // A `timestamp` without a time zone is read as UTC, so `now()` must also write UTC. In other time zones, a local time can be ambiguous.
   timezone: 'UTC',
   datestyle: 'ISO',

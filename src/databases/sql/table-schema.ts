@@ -75,8 +75,12 @@ function constantOf(sql: string | null, type: ValueType): Predicted {
   return /^'([^'\\]*)'(?:::[\w ".]+)?$/.exec(sql)?.[1] ?? unknown
 }
 
-/** Runs a statement whose text is built at run time. */
-export const runQuery = (database: ReadDatabase, sql: string): Promise<Row[]> => database.sql(Object.assign([sql], { raw: [sql] }))
+/** Runs a read of Headrace's own, whose text is built at run time. */
+export const runQuery = (database: ReadDatabase, sql: string): Promise<Row[]> =>
+  database.sql(Object.assign([sql], { raw: [sql], isCatalogQuery: true }))
+
+/** Returns true for a statement from `runQuery`, which neither writes nor changes a setting. */
+export const isCatalogQuery = (parts: readonly string[]): boolean => 'isCatalogQuery' in parts
 
 /** Returns the `count` integers that follow the highest of the given values. */
 export function idsAfter(values: readonly (SqlValue | undefined)[], count: number): bigint[] {

@@ -73,6 +73,15 @@ export class PostgresBatch implements Batch {
     return this.#failures.trackInternal(this.#dependencies.branch.waitForRows(ms))
   }
 
+  get wroteCheckedTable(): boolean {
+    return this.#dependencies.branch.wroteCheckedTable
+  }
+
+  endScope(waits: boolean): Promise<void> {
+    const ended = this.#dependencies.branch.endScope(waits)
+    return waits ? this.#failures.trackScopeEnd(ended) : ended
+  }
+
   /**
    * Sets a savepoint without waiting for the server, so that the next statement shares its round trip. If setting the
    * savepoint fails, the whole batch fails, and no rollback can clear that failure.

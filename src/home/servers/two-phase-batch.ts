@@ -310,6 +310,15 @@ class TwoPhaseBatch implements Batch {
     await this.#failures.trackInternal(this.#global.waitForRows?.(ms) ?? Promise.resolve())
   }
 
+  get wroteCheckedTable(): boolean {
+    return this.#global.wroteCheckedTable === true
+  }
+
+  endScope(waits: boolean): Promise<void> {
+    const servers = this.#failures.trackScopeEnd(this.#global.endScope?.(waits) ?? Promise.resolve())
+    return settleAll(this.#inner.endScope?.(waits) ?? Promise.resolve(), servers)
+  }
+
   async savepoint(): Promise<void> {
     await settleAll(this.#inner.savepoint(), this.#failures.trackInternal(this.#global.savepoint()))
   }
@@ -318,6 +327,8 @@ class TwoPhaseBatch implements Batch {
     const undo = async (): Promise<void> => {
       await this.#global.rollbackToSavepoint()
       await this.#global.releaseSavepoint()
+      // A rollback does not clear the user variables of MySQL.
+      await this.#global.endScope?.(false)
     }
     await settleAll(this.#inner.rollbackToSavepoint(), this.#failures.trackRollback(undo()))
   }

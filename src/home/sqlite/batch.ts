@@ -1,10 +1,12 @@
 /** The SQLite databases of one batch. The batch has one transaction on each file, and each savepoint spans all of the files. */
+import { sqliteError } from '../../connections/sqlite/errors.ts'
 import type { Database } from '../../databases/contract.ts'
 import { writeHandle } from '../../databases/sqlite/database-handles.ts'
 import type { PackedRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
 import type { PackedCall } from '../../databases/sqlite/methods/database-methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
+import { checkDeferredKeys, hasDeferredKeys } from './deferred-foreign-keys.ts'
 import type { AppFile } from './file.ts'
 
 /** The operations that home provides to a batch. */
@@ -22,6 +24,7 @@ export class SqliteBatch implements DecidingBatch {
   readonly #files: ReadonlyMap<string, AppFile>
   readonly #handles = new Map<string, Database>()
   readonly #hooks: BatchHooks
+  #withDeferredKeys: readonly AppFile[] | null = null
   #open = true
   #failure: unknown = null
 
@@ -48,6 +51,18 @@ export class SqliteBatch implements DecidingBatch {
     const handle = writeHandle(async (method) => this.#run(file, method))
     this.#handles.set(name, handle)
     return handle
+  }
+
+  async endScope(): Promise<void> {
+    if (this.#failure !== null) throw this.#failure
+    this.#assertActive('of this batch')
+    try {
+      this.#withDeferredKeys ??= [...this.#files.values()].filter(hasDeferredKeys)
+      for (const file of this.#withDeferredKeys) checkDeferredKeys(file)
+    } catch (error) {
+      this.#failure = sqliteError('home', error)
+      throw this.#failure
+    }
   }
 
   async savepoint(): Promise<void> {

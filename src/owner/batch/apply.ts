@@ -10,7 +10,7 @@
  *                       and `save` (handlers.ts).
  *   constraint          The batch is retried under savepoints, which isolate the violating commands
  *   violation           (owner/failures/constraint-violations.ts). If savepoints cannot do that,
- *                       as for a violation at the commit, the batch is split.
+ *                       the batch is split.
  *   locked row or       The batch is retried, and waits for the locks (owner/failures/lock-contention.ts).
  *   deadlock            If that does not help, the batch is split until only commands of one key are
  *                       left. They are postponed until the other program is done, and do not count as failed.
@@ -44,7 +44,7 @@ import { reportRetry } from '../diagnostics.ts'
 import { isBatchedWithTables } from './split-into-segments.ts'
 import { UnattributedRejection } from './unhandled-rejections.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import { CommandsFailed, type Failure, HandlerFailed, type BatchInputs } from './attempt-state.ts'
+import { CommandsFailed, type Failure, HandlerFailed, type BatchInputs, SegmentSplit } from './attempt-state.ts'
 
 export type ApplyContext = BatchContext &
   OutageContext & {
@@ -155,6 +155,8 @@ async function applyPart(
         failed = [...failed, ...retryDecisions]
       } else if (isInstance(error, UnattributedRejection)) {
         reportRetry(definition.name, ready.length, 'whole', error.error)
+      } else if (isInstance(error, SegmentSplit)) {
+        continue
       } else if (backedOff) {
         if (contention.shouldRetry(++conflicts)) continue
         conflicts = 0

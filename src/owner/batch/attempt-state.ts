@@ -57,6 +57,14 @@ export class HandlerFailed extends Error {
   }
 }
 
+/** Thrown when the commands of a segment turn out to need one segment each. The whole batch is retried. */
+export class SegmentSplit extends Error {
+  constructor() {
+    super('A segment must be split into single commands')
+    this.name = 'SegmentSplit'
+  }
+}
+
 export interface HandlerContext {
   readonly limits: Limits
   /** The topics that commands may emit events to. */
@@ -97,6 +105,8 @@ export interface AttemptState extends HandlerContext {
   readonly inputs: BatchInputs
   /** True if the batch has only table commands, and their last writes may be sent together with the commit. */
   readonly mayDefer: boolean
+  /** True if an earlier attempt of this batch has failed. */
+  readonly isRetry: boolean
   /** The names of the table commands that turned out to need their own savepoint in this attempt, each with the reason. */
   readonly runsAlone: Map<string, Fallback>
   /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */
@@ -135,6 +145,17 @@ export function segmentOf(attempt: AttemptState, candidates: readonly Command[])
     databases,
     timeoutMs: options?.timeoutMs ?? attempt.limits.handlerTimeoutMs,
   }
+}
+
+/**
+ * Ends the scope of these commands (see `Batch.endScope`). The check of deferred constraints gets its own round trip
+ * only after a recent failure or lock conflict, when it matters which command causes an error.
+ */
+export function endScope(
+  { batch, isRetry, contention, violations }: AttemptState,
+  commands: readonly Command[],
+): Promise<void> | undefined {
+  return batch.endScope?.(isRetry || contention.isActive || commands.some((command) => violations.hasFailed(command)))
 }
 
 /** Handles a constraint violation by a command that ran alone. Returns false if the command must be run again immediately. */

@@ -124,7 +124,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     context.stalls.enterPhase('handlers')
     const inputs = await inputsOf(context, fresh, plan.snapshots)
     if (contention.isActive) await contention.beforeHandlers(batch, fresh)
-    const results = await trackRejections(() => callHandlers(context, batch, segmentsOf(fresh), inputs, mayDefer))
+    const results = await trackRejections(() => callHandlers(context, batch, segmentsOf(fresh), inputs, mayDefer, plan.mayDefer === false))
     if (contention.isActive) await contention.afterHandlers(batch)
     callers.committing = fresh
     heartbeats.waitsForDisk()

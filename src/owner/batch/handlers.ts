@@ -29,6 +29,7 @@ import {
   type AttemptState,
   CommandsFailed,
   callHandler,
+  endScope,
   type HandlerContext,
   HandlerFailed,
   type BatchInputs,
@@ -36,6 +37,7 @@ import {
   recordFailure,
   type Segment,
   segmentOf,
+  SegmentSplit,
   handleViolation,
   deferIfKeyWaits,
   submittedOf,
@@ -50,6 +52,7 @@ export async function callHandlers(
   segments: readonly (readonly Command[])[],
   inputs: BatchInputs,
   mayDefer: boolean,
+  isRetry: boolean,
 ): Promise<HandlerResults> {
   const results: HandlerResults = {
     outcomes: new Map(),
@@ -68,6 +71,7 @@ export async function callHandlers(
     schemas,
     costs,
     mayDefer,
+    isRetry,
     runsAlone: new Map(),
     batch,
     results,
@@ -100,6 +104,10 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
   const first = segment.commands[0]
   if (first === undefined || first.definition === null) return
   const { handlers } = first.definition
+  if (segment.commands.length > 1 && violations.isSavedAlone(first)) {
+    for (const command of segment.commands.toReversed()) attempt.remainingSegments.push([command])
+    return
+  }
   if (contention.watchesHandlers && !('run' in handlers)) await contention.beforeHandler(batch, segment.commands)
   if ('run' in handlers) return runInSavepoints(attempt, segment, handlers)
   try {
@@ -222,6 +230,16 @@ async function decideSegment(attempt: AttemptState, segment: Segment, handlers: 
   const accepted = decideAll(attempt, segment, state, handlers)
   const decided = performance.now()
   if (accepted.length > 0) await callHandler(attempt, segment, 'save', () => handlers.save(state, accepted, databases))
+  if (accepted.length > 1 && attempt.batch.wroteCheckedTable === true) {
+    attempt.violations.saveAlone(segment.commands[0] as Command)
+    throw new SegmentSplit()
+  }
+  try {
+    await endScope(attempt, segment.commands)
+  } catch (error) {
+    attempt.contention.recordIfConflict(attempt.batch.failure, segment.commands)
+    throw new HandlerFailed(error)
+  }
   times.loadMs += loaded - start
   times.decideMs += decided - loaded
   times.saveMs += performance.now() - decided

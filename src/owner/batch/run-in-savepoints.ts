@@ -10,6 +10,7 @@ import { readsSnapshot } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
   CommandsFailed,
+  endScope,
   recordDecision,
   recordFailure,
   type Segment,
@@ -47,7 +48,8 @@ export async function runInSavepoints(
       )
       const decision = validateDecision(command.entry.command, result)
       recordDecision(attempt, command, submission, decision)
-      if (!decision.accepted) closeHandles()
+      if (decision.accepted) await endScope(attempt, [command])
+      else closeHandles()
       await (decision.accepted ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
     } catch (thrown) {
       // This call records the failure through the handles, so it must start before they are closed.

@@ -45,6 +45,16 @@ export class ConstraintViolations {
   readonly #refusedValues = new Set<string>()
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
+  readonly #savedAlone = new Set<string>()
+
+  /** Makes `save` run for one command of this name at a time, from now on. See `Batch.wroteCheckedTable`. */
+  saveAlone({ entry }: Command): void {
+    this.#savedAlone.add(entry.command)
+  }
+
+  isSavedAlone({ entry }: Command): boolean {
+    return this.#savedAlone.has(entry.command)
+  }
 
   /** Resets the constraint violations that were recorded for the previous batch. Call this once per batch, not once per attempt. */
   beginBatch(): void {

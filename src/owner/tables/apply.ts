@@ -14,6 +14,7 @@ import { splitAtViolation } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
   callHandler,
+  endScope,
   inputForHandler,
   recordDecision,
   recordFailure,
@@ -124,6 +125,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     costs: attempt.costs,
     timeoutMsOf,
     roundTrip,
+    checkDeferred: async () => batch.endScope?.(false),
     skips: (command) => deferIfKeyWaits(attempt, command),
     mustRunAlone: ({ entry }, fallback) => attempt.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(attempt, command, run),
@@ -151,6 +153,12 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
   const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
+  try {
+    await endScope(attempt, commands)
+  } catch (error) {
+    attempt.contention.recordIfConflict(batch.failure, commands)
+    throw error
+  }
   results.times.saveMs += performance.now() - decidedAt
 }
 

@@ -194,6 +194,11 @@ export class RowCache {
       throw new HeadraceError('table-limit', `The handler read more than ${segmentRowsMax} rows. Split the work into several commands.`)
   }
 
+  /** See `WriteLog.addBarrier`. */
+  addBarrier(action: () => Promise<unknown>): void {
+    this.#log.addBarrier(action)
+  }
+
   /** Sends the statements for all buffered writes that have not been sent to the database yet. */
   flush(): Promise<unknown> {
     return Promise.all(this.#log.send())

@@ -14,6 +14,7 @@ import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
+import { DeferredCheckPoints } from './deferred-check-points.ts'
 import { RowCache } from './row-cache.ts'
 import { SpeculativeRun } from './speculative-handler-run.ts'
 
@@ -57,6 +58,8 @@ export interface SegmentHost {
   settle(command: Command, run: SpeculativeRun): boolean
   /** Sends statements in one round trip, and waits for them until the timeout. */
   roundTrip(start: () => Promise<void>): Promise<void>
+  /** Checks the deferred constraints after the statements that have been started so far. */
+  checkDeferred(): Promise<void>
 }
 
 /** If called after an `await`, resolves once all pending promise callbacks have run. It does not yield to the event loop. */
@@ -66,6 +69,7 @@ const nextMicrotask = Promise.resolve()
 
 export class TableSegment {
   readonly cache = new RowCache()
+  readonly #checkPoints = new DeferredCheckPoints()
   readonly #host: SegmentHost
   /**
    * The abort controllers for command handlers, keyed by timeout. Handlers with the same timeout share a signal until
@@ -106,8 +110,10 @@ export class TableSegment {
           if (this.#waves > waves) host.costs.recordFallback(command, cause ?? { reason: 'dependent-read', table: null, detail: null })
           tookOtherPath ||= this.#waves > waves && cause === null
         }
-        if (run.fallback === null && host.settle(command, run))
+        if (run.fallback === null && host.settle(command, run)) {
+          if (this.#checkPoints.add(run.writes)) this.cache.addBarrier(host.checkDeferred)
           for (const write of run.writes) this.cache.commit(write, command.entry.position)
+        }
         if (run.fallback?.reason !== 'unknown-value') break
       }
       if (run.fallback !== null) {

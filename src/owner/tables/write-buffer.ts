@@ -11,6 +11,8 @@ import { isCertain, mergeWrites, type WriteShape, sendWrites, type Write } from 
 
 export class WriteLog {
   #writes: Write[] = []
+  /** The functions that start the statements before the last barrier, and the barriers' own actions, in order. */
+  #planned: (() => Promise<unknown>)[] = []
   /** The index of each row's last write, keyed by table and row id. A row is listed only if a later write may be merged into that write. */
   readonly #mergeable = new Map<BoundTable, Map<string, number>>()
 
@@ -37,11 +39,24 @@ export class WriteLog {
    * the order in which they were started.
    */
   send(): Promise<unknown>[] {
+    this.#plan()
+    const planned = this.#planned
+    this.#planned = []
+    return planned.map((start) => start())
+  }
+
+  /** Makes `send` call `action` between the writes so far and all later writes, which are neither merged nor reordered. */
+  addBarrier(action: () => Promise<unknown>): void {
+    this.#plan()
+    this.#planned.push(action)
+  }
+
+  #plan(): void {
     const plan = new StatementPlan()
     for (const write of this.#writes) plan.add(write)
     this.#writes = []
     this.#mergeable.clear()
-    return plan.statements.map(({ shape, rows }) => sendWrites(shape, rows))
+    for (const { shape, rows } of plan.statements) this.#planned.push(() => sendWrites(shape, rows))
   }
 }
 
@@ -161,7 +176,7 @@ class StatementPlan {
 }
 
 /** Returns the key of the parent row that a new child row refers to, or null if the row refers to no parent. */
-function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, values: Row): Record<string, Predicted> | null {
+export function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, values: Row): Record<string, Predicted> | null {
   const key: Record<string, Predicted> = {}
   for (const [index, name] of columns.entries()) {
     const column = child.computed.includes(name) ? undefined : child.schema.columns.get(name)

@@ -28,6 +28,7 @@ export class Branches {
   readonly #start: BranchStart
   readonly #allowed: ReadonlySet<string>
   readonly #beginning = new Map<string, Promise<Branch>>()
+  readonly #failedToBegin = new Set<string>()
   readonly #begun = new Map<string, Branch>()
   readonly #handles = new Map<string, Database>()
   readonly #running = new Set<Promise<unknown>>()
@@ -117,7 +118,10 @@ export class Branches {
       return branch
     }
     const beginning = begin()
-    beginning.catch((error: unknown) => HeadraceError.is(error) && failedBegins.add(error))
+    beginning.catch((error: unknown) => {
+      this.#failedToBegin.add(name)
+      if (HeadraceError.is(error)) failedBegins.add(error)
+    })
     this.#beginning.set(name, beginning)
     return beginning
   }
@@ -126,6 +130,13 @@ export class Branches {
     await this.#waitUntilIdle()
     this.#lockTimeoutMs = ms
     await this.#onAllBranches(async (branch) => branch.waitForRows?.(ms))
+  }
+
+  /** Ends the scope of a command in all branches. Each branch gets the call in order with the statements before and after it. */
+  async endScope(waits: boolean): Promise<void> {
+    const names = [...this.#beginning.keys()].filter((name) => !this.#failedToBegin.has(name))
+    const ended = names.map((name) => this.#call(name, async (branch) => branch.endScope?.(waits)))
+    for (const each of await Promise.allSettled(ended)) if (each.status === 'rejected') throw each.reason
   }
 
   /**

@@ -128,6 +128,14 @@ export class OpenTransaction implements GlobalTransaction {
     return this.#branches.isBeginning
   }
 
+  get wroteCheckedTable(): boolean {
+    return this.#branches.all().some((branch) => branch.wroteCheckedTable === true)
+  }
+
+  endScope(waits: boolean): Promise<void> {
+    return this.#branches.endScope(waits)
+  }
+
   async savepoint(isOwn?: () => boolean): Promise<void> {
     this.#assertOpen()
     await this.#branches.savepoint(isOwn)

@@ -52,6 +52,15 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
     },
   ],
   [/^select to_regclass\('pg_catalog.pg_dist_partition'\)/, () => rowsOf('has_citus:bool', [{ has_citus: false }])],
+  [
+    /^select coalesce\(bool_or\(tginitdeferred\)/,
+    () =>
+      rowsOf('has_deferred:bool has_immediate:bool changes_settings:bool checked_tables:text', [
+        { has_deferred: false, has_immediate: false, changes_settings: false },
+      ]),
+  ],
+  [/^set constraints all /, () => ({ tag: 'SET CONSTRAINTS' })],
+  [/^do \$\$ declare names text/, () => ({ tag: 'DO' })],
   [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
   [/^select set_config\('timezone'/, () => commandTag('SELECT', 1)],
   [/^select count\(\*\) from generate_series\(length/, () => rowsOf('count:int', [{ count: 79_997 }])],

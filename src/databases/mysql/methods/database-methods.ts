@@ -20,6 +20,7 @@ import { insertReturning, readByKey, type ReturningContext } from './returning.t
 import { runForOrm } from './orm-statements.ts'
 import { statementOf } from './raw-sql.ts'
 import { changedRows, matchedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
+import { clearingSql, forgetVariables, recordVariables } from './user-variables.ts'
 import type { Quote } from './values.ts'
 
 /** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
@@ -47,6 +48,8 @@ const storedKeyColumn = 'headrace_key'
 export class DatabaseMethods {
   readonly #options: DatabaseMethodsOptions
   readonly #metadataCheck: MetadataCheck
+  /** An object whose identity represents the current command or read. */
+  #scope = {}
 
   constructor(options: DatabaseMethodsOptions) {
     this.#options = options
@@ -55,6 +58,12 @@ export class DatabaseMethods {
 
   /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
   async run(call: MethodCall, connection: Connection, options: RunOptions): Promise<Row[] | number> {
+    const clearing = clearingSql(connection.state, this.#scope)
+    if (clearing !== null) {
+      await connection.run(clearing, { ...options, shape: clearing })
+      forgetVariables(connection.state)
+    }
+    recordVariables(connection.state, this.#scope, call)
     try {
       return await this.#run(call, connection, options)
     } catch (error) {
@@ -63,6 +72,11 @@ export class DatabaseMethods {
       if (mayBeStaleMetadata && call.method !== 'sql') this.#options.catalog.invalidate(call.table)
       throw error
     }
+  }
+
+  /** Keeps the user variables that have been assigned so far from later calls. */
+  endScope(): void {
+    this.#scope = {}
   }
 
   /**

@@ -44,6 +44,7 @@ const describeQuery = (name: string): string => `select json_build_object(
       'columns', ${namesIn('conrelid', 'conkey')}, 'parentColumns', ${namesIn('confrelid', 'confkey')})
     from pg_constraint where conrelid = t.oid and contype = 'f'),
   'cascades', exists (select from pg_constraint where confrelid = t.oid and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
+  'deferred', (select max(case when tgisinternal then 'keys' else 'triggers' end) from pg_trigger where tgrelid = t.oid and tginitdeferred),
   'sideEffects', case
     when exists (select from pg_trigger where tgrelid = t.oid and not tgisinternal) then 'has triggers'
     when relkind = 'p' or relhassubclass or relispartition then 'is partitioned or inherited'
@@ -74,6 +75,7 @@ interface TableDescription {
   readonly indexes: readonly string[]
   readonly foreignKeys: readonly ForeignKey[]
   readonly cascades: boolean
+  readonly deferred: 'keys' | 'triggers' | null
   readonly sideEffects: string | null
 }
 
@@ -81,7 +83,7 @@ export const tableCatalog: TableCatalog = {
   async describe(database, name) {
     const [row] = await runQuery(database, describeQuery(name))
     if (row === undefined) return null
-    const { identity, version, columns, keys, checks, indexes, foreignKeys, cascades, sideEffects } = JSON.parse(
+    const { identity, version, columns, keys, checks, indexes, foreignKeys, cascades, deferred, sideEffects } = JSON.parse(
       String(row['facts']),
     ) as TableDescription
     return {
@@ -97,6 +99,7 @@ export const tableCatalog: TableCatalog = {
       uniqueKeys: keys.filter(({ isImmediate }) => isImmediate).map((key) => key.columns),
       foreignKeys,
       sideEffects,
+      deferred,
       cascades: cascades ? 'parent' : null,
       sequences: new Map(columns.flatMap((column) => (column.sequence === null ? [] : [[column.name, column.sequence]]))),
     }

@@ -1,4 +1,5 @@
 /** Converts an app's `sql` templates into PostgreSQL statements, and refuses the statements that an app may not run. */
+import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
 import { distinctNames } from '../../../std/text/distinct-names.ts'
 import { firstWordIndex } from '../../../std/text/sql-text.ts'
@@ -12,6 +13,15 @@ import { arrayOf, parserOf, toParameter } from './values.ts'
 
 const refusedWord =
   /^(begin|start|commit|end|rollback|abort|savepoint|release|prepare|deallocate|set|reset|discard|create|alter|drop|truncate|vacuum|analyze|reindex|cluster|refresh|listen|unlisten|notify|copy|grant|revoke|comment|reassign|security|declare|checkpoint|load|import)\b/i
+
+/** Matches the forms of SET and RESET that are allowed. Their effect ends with the command or the query. */
+const localSetting = /^(?:set\s+local\s+(?!transaction\b|session\s+characteristics\b)[\w"]|reset\s+role\b)/i
+
+const setRefusedError = (database: string): HeadraceError =>
+  new HeadraceError(
+    'statement-refused',
+    `SET is not allowed inside a command or a query of '${database}'. To change a setting until the handler returns, use SET LOCAL or set_config().`,
+  )
 
 type RawStatement = Pick<PipelineStatement, 'text' | 'values' | 'rows'> & { read(result: Omit<Result, 'command'>): Row[] }
 
@@ -50,8 +60,10 @@ function parseRows({ fields, rows }: PostgresOrmResult): Row[] {
 /** Joins the parts of a template with the placeholders `$1`, `$2` and so on. Throws 'statement-refused' if the statement is not allowed. */
 function statementText(parts: readonly string[], database: string): string {
   const text = parts.reduce((joined, part, index) => (index === 0 ? part : `${joined}$${index}${part}`), '')
-  const refused = refusedWord.exec(text.slice(firstWordIndex(text)))
-  if (refused !== null) throw statementRefusedError(refused[0], database)
+  const statement = text.slice(firstWordIndex(text))
+  const refused = refusedWord.exec(statement)?.[0]
+  if (refused !== undefined && !localSetting.test(statement))
+    throw /^set$/i.test(refused) ? setRefusedError(database) : statementRefusedError(refused, database)
   refuseSystemTables(text, database)
   return text
 }

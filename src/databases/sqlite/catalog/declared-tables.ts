@@ -11,7 +11,7 @@ import { asciiLowerCase, quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
-    const [version, columns, objects, indexes, parents, cascading] = await Promise.all([
+    const [version, columns, objects, indexes, parents, cascading, deferred] = await Promise.all([
       versionOf(database),
       database.sql`select * from pragma_table_xinfo(${name}) where hidden <> 1`,
       database.sql`select type, sql from sqlite_master where tbl_name = ${name} collate nocase and sql is not null`,
@@ -22,6 +22,8 @@ export const tableCatalog: TableCatalog = {
       database.sql`select 1 from sqlite_master, pragma_foreign_key_list(sqlite_master.name) link
         where type = 'table' and link."table" = ${name} collate nocase
           and (on_delete not in ('NO ACTION', 'RESTRICT') or on_update not in ('NO ACTION', 'RESTRICT'))`,
+      database.sql`select 1 from sqlite_master as t, pragma_foreign_key_list(t.name) link
+        where type = 'table' and sql like '%initially%deferred%' and ${name} collate nocase in (t.name, link."table")`,
     ])
     if (columns.length === 0) return null
     const sqlOf = (type: string): string[] => objects.filter((each) => each['type'] === type).map(({ sql }) => String(sql))
@@ -77,6 +79,7 @@ export const tableCatalog: TableCatalog = {
       foreignKeys,
       sideEffects: sideEffectsOf(objects, create, definitions),
       cascades: cascading.length > 0 ? 'parent' : null,
+      deferred: deferred.length > 0 ? 'keys' : null,
       sequences: null,
     }
   },

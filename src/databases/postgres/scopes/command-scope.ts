@@ -1,0 +1,154 @@
+/**
+ * Keeps apart the commands that share a transaction. A *scope* holds the statements of one command, or of commands
+ * that are applied together. When a scope ends, its deferred constraints are checked under its own settings, and then
+ * its settings are undone.
+ *
+ * This class only decides which statements that takes. The branch adds them to messages that it sends anyway.
+ */
+import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+import { isCatalogQuery, mentionedIn } from '../../sql/table-schema.ts'
+import type { MethodCall } from '../../sql/database-method-calls.ts'
+import { cachedPart } from '../system-tables/statements.ts'
+import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
+import { restoreParts, type Setting } from './restore-settings.ts'
+import { mayChangeSettings } from './setting-statements.ts'
+import type { TriggerSummary } from './trigger-summary.ts'
+
+/** A statement whose result the sender must pass to `onResult`. */
+export interface ObservedStatement extends PipelineStatement {
+  readonly onResult?: (result: Result) => void
+}
+
+/** The statements to send directly before and after a statement of the app. */
+export interface Surrounding {
+  readonly before: readonly ObservedStatement[]
+  readonly after: readonly ObservedStatement[]
+}
+
+export interface ScopeContext {
+  readonly triggers: TriggerSummary
+  /** Returns the settings of the session. It is called only when all settings are about to be reset. */
+  readonly sessionSettings: () => readonly Setting[]
+  /** Returns the settings that Headrace has made for the transaction. */
+  readonly localSettings: () => Iterable<Setting>
+}
+
+const checkAll = cachedPart('set constraints all immediate')
+const deferAll = cachedPart('set constraints all deferred')
+/**
+ * PostgreSQL cannot return constraints to their initial mode, so the immediate constraints are named one by one. A
+ * name that a deferred constraint of the same schema also has is left out, because it would match both.
+ */
+const restoreImmediate = cachedPart(`do $$ declare names text := (select string_agg(name, ', ') from (
+  select format('%s.%I', connamespace::regnamespace, conname) as name from pg_constraint
+  where condeferrable and has_schema_privilege(connamespace, 'usage') and not pg_is_other_temp_schema(connamespace)
+  group by connamespace, conname having not bool_or(condeferred)) as immediate);
+begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end $$`)
+
+const none: readonly PipelineStatement[] = []
+
+export class CommandScope {
+  /** The role and the search path after the scope's last statement that may have changed them. Otherwise null. */
+  resolution: NameResolution | null = null
+  readonly #context: ScopeContext
+  #usualSchemas: string | null = null
+  #hasAskedForTriggers = false
+  #writes: MethodCall[] = []
+  #changesSettings = false
+  #hasEnded = false
+  #beganAtSavepoint = false
+
+  constructor(context: ScopeContext) {
+    this.#context = context
+  }
+
+  /** True if a table's name may refer to another table than it does in the connection's prepared statements. */
+  get hasOtherSchemas(): boolean {
+    return this.resolution !== null && this.resolution.schemas !== this.#usualSchemas
+  }
+
+  /** True if the scope wrote a table whose constraints may give another result for several commands than for each command. */
+  get wroteCheckedTable(): boolean {
+    const { checkedTables } = this.#context.triggers
+    if (checkedTables.length === 0) return false
+    return checkedTables.some(mentionedIn(this.#writes.map((call) => (call.method === 'sql' ? call.parts.join(' ') : call.table))))
+  }
+
+  /** Records a call that is about to be sent. `writes` is false if the call is known to be a plain read. */
+  record(call: MethodCall, writes: boolean): Surrounding {
+    const { triggers } = this.#context
+    const before: ObservedStatement[] = []
+    if (call.method === 'sql' && isCatalogQuery(call.parts)) return { before, after: none }
+    if (writes) {
+      this.#writes.push(call)
+      const query = this.#hasAskedForTriggers ? null : triggers.dueQuery
+      this.#hasAskedForTriggers = true
+      if (query !== null) before.push({ ...query, onResult: (result) => triggers.update(result) })
+    }
+    if (call.method !== 'sql') return { before, after: none }
+    const undoesSettings = this.#changesSettings && call.orm?.savepoint === 'rollback'
+    if (!undoesSettings && !mayChangeSettings(call.parts)) return { before, after: none }
+    if (this.#usualSchemas === null && !this.#changesSettings)
+      before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usualSchemas = nameResolutionOf(result).schemas) })
+    this.#changesSettings = true
+    const scopeWrites = this.#writes
+    const onResult = (result: Result): void => {
+      // Ignore a result that arrives after the next scope has begun.
+      if (this.#writes === scopeWrites && !this.#hasEnded) this.resolution = nameResolutionOf(result)
+    }
+    return { before, after: [{ ...nameResolutionQuery, onResult }] }
+  }
+
+  end(): void {
+    this.#hasEnded = true
+    this.resolution = null
+  }
+
+  /** True if the scope has ended, and its settings are still in effect. */
+  get needsReset(): boolean {
+    return this.#hasEnded && this.#changesSettings
+  }
+
+  /**
+   * Call this after a rollback to a savepoint. The scope of a command begins at its savepoint, so nothing is left of it.
+   * A transaction without scopes may have changed settings before the savepoint.
+   */
+  rollBack(): void {
+    if (this.#beganAtSavepoint) this.#clear()
+  }
+
+  /** Call this when a savepoint is sent, after `takeEnding`. */
+  savepoint(): void {
+    this.#beganAtSavepoint = this.#writes.length === 0 && !this.#changesSettings
+  }
+
+  #clear(): void {
+    this.#writes = []
+    this.#changesSettings = false
+    this.#hasEnded = false
+    this.resolution = null
+  }
+
+  /** If the scope has ended, returns the statements that must precede any further statement, and starts a new scope. */
+  takeEnding(): readonly PipelineStatement[] {
+    if (!this.#hasEnded) return none
+    const { hasDeferred, hasImmediate } = this.#context.triggers
+    const restore = this.#restoreParts()
+    const parts =
+      hasDeferred && this.#writes.length > 0 ? [checkAll, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])] : restore
+    this.#clear()
+    return parts.map((part) => ({ ...part, phase: 'statement' }))
+  }
+
+  /** Returns the statements that end the transaction's last scope. The commit checks constraints, but only after the reset. */
+  finalParts(): readonly PipelineStatement[] {
+    const restore = this.#restoreParts()
+    return restore.length === 0 ? none : [checkAll, ...restore]
+  }
+
+  #restoreParts(): readonly PipelineStatement[] {
+    const { triggers, sessionSettings, localSettings } = this.#context
+    const isNeeded = this.#changesSettings || (triggers.changesSettings && this.#writes.length > 0)
+    return isNeeded ? restoreParts(sessionSettings(), localSettings()) : none
+  }
+}

@@ -1,0 +1,23 @@
+/** Recognises the statements of an app that may change a setting. A function of the app's own can hide such a change. */
+import { firstWordIndex, functionCallPattern } from '../../../std/text/sql-text.ts'
+import { isCatalogQuery } from '../../sql/table-schema.ts'
+
+/** The keywords and common built-in functions that may precede a parenthesis, and that change no setting. */
+const harmlessCalls = functionCallPattern(
+  `in any all some exists values and or not on as where from using over cast by when then else having filter array row distinct union intersect
+  except select join lateral conflict set returning limit offset between like ilike materialized group varchar numeric timestamp
+  count sum min max avg bool_and bool_or coalesce nullif greatest least lower upper length abs round floor ceil trim substring concat concat_ws
+  now date_trunc extract to_char row_number rank dense_rank lag lead string_agg array_agg unnest generate_series nextval gen_random_uuid
+  current_setting json_agg jsonb_agg json_build_array jsonb_build_array json_build_object jsonb_build_object to_json to_jsonb row_to_json`,
+)
+const insertTarget = /\binsert\s+into\s+(?:"[^"]*"|[\w$.])+(?:\s+as\s+(?:"[^"]*"|\w+))?\s*\(/gi
+const anyCall = /([\w"\u0080-\uffff]\$*|\*\/|--.*\n)\s*\(/
+
+/** Returns false only if the text shows that the statement itself changes no setting. A trigger may still change one. */
+export function mayChangeSettings(parts: readonly string[]): boolean {
+  if (isCatalogQuery(parts)) return false
+  const text = parts.join('?')
+  const statement = text.slice(firstWordIndex(text))
+  if (/^(?:set|reset|do|call)\b/i.test(statement) || statement.includes('pg_settings')) return true
+  return anyCall.test(statement.replace(insertTarget, ',').replace(harmlessCalls, ','))
+}

@@ -1,0 +1,47 @@
+/**
+ * Remembers which kinds of triggers a database has, so that the end of a command costs no statement where none can
+ * matter. PostgreSQL implements every deferrable constraint as a trigger. The summary is read again together with a
+ * write, so a migration is noticed within `maxAgeMs`.
+ */
+import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+
+const maxAgeMs = 5_000
+
+const summaryQuery: PipelineStatement = {
+  text: String.raw`select coalesce(bool_or(tginitdeferred), false) as has_deferred,
+  coalesce(bool_or(tgdeferrable and not tginitdeferred), false) as has_immediate,
+  case when bool_or(not tgisinternal) then exists (select from pg_proc where oid >= 16384 and prosrc ~* $$set_config|\mset\s+(local|session|role)\M$$)
+    else false end as changes_settings,
+  json_agg((select lower(relname) from pg_class where oid = tgrelid))
+    filter (where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0))::text as checked_tables
+from pg_trigger`,
+  values: [],
+  cacheable: false,
+  rows: true,
+}
+
+export class TriggerSummary {
+  /** True if a constraint is INITIALLY DEFERRED, or if that is not known yet. */
+  hasDeferred = true
+  /** True if a constraint is DEFERRABLE INITIALLY IMMEDIATE, or if that is not known yet. */
+  hasImmediate = true
+  /** True if the database has triggers, and a function that changes a setting. */
+  changesSettings = false
+  /** The tables with a constraint trigger, or with a deferrable unique or exclusion constraint, in lower case. */
+  checkedTables: readonly string[] = []
+  #readAt = Number.NEGATIVE_INFINITY
+
+  /** Returns the statement whose result must be passed to `update`, or null if the summary is recent. */
+  get dueQuery(): PipelineStatement | null {
+    return performance.now() - this.#readAt < maxAgeMs ? null : summaryQuery
+  }
+
+  update({ rows: [row] }: Result): void {
+    if (row === undefined) return
+    this.hasDeferred = row['has_deferred'] === true
+    this.hasImmediate = row['has_immediate'] === true
+    this.changesSettings = row['changes_settings'] === true
+    this.checkedTables = [...new Set(JSON.parse(String(row['checked_tables'] ?? '[]')) as string[])]
+    this.#readAt = performance.now()
+  }
+}

@@ -1,0 +1,244 @@
+/** Tests that neither the settings nor the deferred constraints of a command depend on the other commands of its batch. */
+import { randomBytes } from 'node:crypto'
+import pg from 'pg'
+import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { newDatabase } from '../../../test/support/shared-servers.ts'
+import type { ParticipantHandle } from '../../databases/participant-contract.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { mysql } from '../../entries/mysql.ts'
+import { postgres } from '../../entries/postgres.ts'
+import { sqlite } from '../../entries/sqlite.ts'
+import { accept, command, type DatabaseHandle, defineApp, query, type ReadDatabase, type Row, table } from '../../index.ts'
+
+async function migrated(handle: ParticipantHandle): Promise<ParticipantHandle> {
+  const participant = await handle.connect()
+  await participant.migrate()
+  await participant.close()
+  return handle
+}
+
+const steps = z.array(z.union([z.string(), z.tuple([z.string(), z.record(z.string(), z.union([z.string(), z.number()]))])]))
+/** A step is a statement, or a table and a row to insert. A row with only `gone` deletes the row with that id. */
+type Steps = z.infer<typeof steps>
+const forms = ['run', 'tables', 'save'] as const
+
+/** Runs the statements in order, and returns the first value of the last one. */
+async function lastValue(shop: ReadDatabase, statements: Steps): Promise<unknown> {
+  let rows: Row[] = []
+  for (const sql of statements) rows = await shop.run({ sql: sql as string, params: [] })
+  return Object.values(rows[0] ?? {})[0] ?? null
+}
+
+async function openShop(shop: DatabaseHandle, { withFile = false, tableNames = [] as string[] } = {}) {
+  const file = sqlite('file', { schema: 'create table if not exists unused (id text primary key not null)' })
+  const constraints = { covered: 'no-funds', '*_fkey': 'no-parent', 'FOREIGN KEY': 'no-parent', '*_key': 'taken' }
+  const common = { input: steps, key: () => 'all', constraints, onDeadLetter: 'skip' } as const
+  const run = command('run', {
+    ...common,
+    databases: { shop },
+    async run({ input, databases: { shop } }) {
+      let result: unknown = null
+      for (const step of input) {
+        if (typeof step === 'string') result = await lastValue(shop, [step])
+        else if ('gone' in step[1]) await shop.deleteIn(step[0], 'id', [step[1]['gone'] as number])
+        else await shop.insertMany(step[0], [step[1]])
+      }
+      return accept(result)
+    },
+  })
+  const save = command('save', {
+    ...common,
+    databases: { shop },
+    load: async () => null,
+    decide: () => accept(null),
+    async save(_state, accepted, { shop }) {
+      for (const step of accepted.flatMap(({ input }) => input))
+        await (typeof step === 'string' ? lastValue(shop, [step]) : shop.insertMany(step[0], [step[1]]))
+    },
+  })
+  const tables = command('tables', {
+    ...common,
+    tables: Object.fromEntries(tableNames.map((name) => [name, table<Row>(shop, name).key('id')])),
+    run({ input, tables }) {
+      for (const [name, row] of input as Exclude<Steps[number], string>[]) {
+        if ('gone' in row) tables[name]?.delete(row['gone'] as never)
+        else tables[name]?.insert(row as never)
+      }
+      return accept(null)
+    },
+  })
+  const other = command('other', { ...common, databases: { file }, run: () => accept() })
+  const read = query('read', { input: steps, databases: { shop }, load: (input, { shop }) => lastValue(shop, input) })
+  const commands = [run, save, ...(tableNames.length > 0 ? [tables] : []), ...(withFile ? [other] : [])]
+  const app = await startForTest(
+    defineApp({
+      name: 'shop',
+      commands,
+      queries: [read],
+      dataDir: temporaryFolder(),
+      retryBaseMs: 1,
+      retryMaxMs: 1,
+      handlerTimeoutMs: 10_000,
+    }),
+  )
+  const submit = async (form: (typeof forms)[number], input: Steps): Promise<unknown> => {
+    const outcome = await app.submit({ run, save, tables }[form] as typeof run, input)
+    return outcome.status === 'committed' ? outcome.result : outcome.code
+  }
+  return {
+    submit,
+    batch: (form: (typeof forms)[number], ...inputs: Steps[]) => Promise.all(inputs.map((input) => submit(form, input))),
+    read: (...statements: string[]) => app.query(read, statements),
+  }
+}
+
+const family = `create table parent (id int not null primary key);
+  create table child (id int not null primary key, parent int references parent deferrable initially deferred)`
+
+function defineForeignKeyTests(open: () => Promise<DatabaseHandle>, withFile: boolean): void {
+  const parent = (id: number): Steps[number] => ['parent', { id }]
+  const child = (id: number, parent: number): Steps[number] => ['child', { id, parent }]
+  const start = async () => openShop(await open(), { withFile, tableNames: ['parent', 'child'] })
+
+  it.each(['run', 'tables'] as const)('checks a deferred foreign key at the end of each command (%s)', async (form) => {
+    const { batch } = await start()
+    expect(await batch(form, [child(1, 1), parent(1)], [child(2, 2), parent(2)])).toEqual([null, null])
+    expect(await batch(form, [child(3, 3)], [parent(3)], [child(4, 4), parent(4)])).toEqual(['no-parent', null, null])
+    expect(await batch(form, [['parent', { gone: 1 }]], [['child', { gone: 1 }]])).toEqual(['no-parent', null])
+    expect(await batch(form, [child(5, 5)], [['child', { gone: 5 }]])).toEqual(['no-parent', null])
+  })
+
+  it('checks a deferred foreign key after `save`, before the next kind of command', async () => {
+    const { submit } = await start()
+    expect(await Promise.all([submit('save', [child(1, 1)]), submit('run', [parent(1)])])).toEqual(['no-parent', null])
+  })
+
+  it.each(forms)('keeps commands with deferred foreign keys in one batch (%s)', async (form) => {
+    const { batch, read } = await start()
+    const [batches, retries] = [collectEvents('headrace:batch'), collectEvents('headrace:retry')]
+    await batch(form, ...Array.from({ length: 20 }, (_, id) => [child(id, id), parent(id)]))
+    expect([batches.length, retries.length, await read('select count(*) from child')]).toEqual([1, 0, 20])
+  })
+}
+
+describe('on SQLite', { timeout: 60_000 }, () => {
+  defineForeignKeyTests(async () => sqlite('shop', { schema: family }), false)
+})
+
+const noPostgres = serverMissing('postgres')
+describe.skipIf(noPostgres !== null).each([false, true])(`on PostgreSQL, home is a file: %s${skipSuffix(noPostgres)}`, (withFile) => {
+  const open = async (schema: string) => migrated(postgres('shop', { url: await newDatabase('postgres'), schema }))
+  defineForeignKeyTests(() => open(family), withFile)
+
+  const ledger = `create table entry (id int primary key, cents int);
+    create function covered() returns trigger language plpgsql as $$ begin
+      if (select sum(cents) from entry) < -coalesce(nullif(current_setting('app.credit', true), ''), '0')::int then
+        raise check_violation using constraint = 'covered';
+      end if;
+      return null;
+    end $$;
+    create constraint trigger covered after insert on entry deferrable initially deferred for each row execute function covered();
+    create table seat (id int primary key, place int unique deferrable initially immediate)`
+  const entry = (id: number, cents: number): Steps[number] => ['entry', { id, cents }]
+
+  it.each(forms)('refuses an overdraft that a later command covers (%s)', async (form) => {
+    const { batch } = await openShop(await open(ledger), { withFile, tableNames: ['entry'] })
+    expect(await batch(form, [entry(1, -50)], [entry(2, 80)], [entry(3, -90), entry(4, 10)])).toEqual(['no-funds', null, null])
+  })
+
+  it("runs a deferred trigger under its command's settings, and keeps an immediate constraint immediate", async () => {
+    const { batch } = await openShop(await open(ledger), { withFile })
+    const credit = 'set local app.credit = 100'
+    expect(await batch('run', [credit, entry(1, -50)], [credit, entry(2, -10)])).toEqual([null, null])
+    const twice = ['insert into seat values (1, 1), (2, 1)', 'delete from seat']
+    expect(await batch('run', [entry(3, 60)], twice, [entry(4, -1)])).toEqual([null, 'taken', 'no-funds'])
+  })
+
+  describe.each(['own', "user's"])('with the %s pool', (kind) => {
+    async function openTenants() {
+      const url = await newDatabase('postgres')
+      const role = `member_${randomBytes(4).toString('hex')}`
+      const schema = `create role ${role};
+        create table note (text text, tenant text default nullif(current_setting('app.tenant', true), ''),
+          region text default current_setting('app.region', true));
+        alter table note enable row level security;
+        create policy own on note using (tenant = current_setting('app.tenant', true));
+        grant all on note to ${role};
+        create function set_tenant(name text) returns text language sql
+          as $$ select set_config('role', '${role}', false); select set_config('app.tenant', name, false) $$;
+        create schema ann; create table ann.note (text int)`
+      await migrated(postgres('shop', { url, schema }))
+      const onConnect = (client: pg.ClientBase) => client.query("set app.region = 'eu'; set timezone = 'Asia/Tokyo'; set work_mem = '5MB'")
+      const pool = new pg.Pool({ connectionString: url, max: 4, onConnect }).on('error', () => {})
+      afterTest(() => pool.end())
+      const shop = await openShop(postgres('shop', kind === 'own' ? { url, readersMax: 2 } : { pool }), { withFile })
+      return { ...shop, pool, role }
+    }
+    const note = (text: string | number): Steps[number] => ['note', { text }]
+    const visible = "select string_agg(concat(text, ':', tenant), ' ' order by text) from note"
+    const state = `select concat_ws(' ', current_user, current_setting('search_path'), current_setting('timezone'), current_setting('work_mem'),
+      current_setting('statement_timeout'), current_setting('lock_timeout'), nullif(current_setting('app.tenant', true), ''))`
+
+    it('applies the policies of each command, and of no other command', async () => {
+      const { batch, submit, read, role } = await openTenants()
+      const asBob = [`set local role ${role}`, "select set_config('app.tenant', 'bob', true)"]
+      expect(await batch('run', ["select set_tenant('ann')", note('a'), visible], [note('g')], [...asBob, note('b'), visible])).toEqual([
+        'a:ann',
+        null,
+        'b:bob',
+      ])
+      await Promise.all([submit('save', ["select set_tenant('ann')", note('c')]), submit('save', [note('d')]), submit('run', [note('h')])])
+      expect(await read(visible)).toBe('a:ann b:bob c:ann d:ann g: h:')
+    })
+
+    it('restores the settings of Headrace and of the pool', async () => {
+      const { batch, pool } = await openTenants()
+      const changes = Object.entries({ search_path: 'ann', timezone: 'CET', work_mem: '9MB', statement_timeout: '7s', lock_timeout: '7s' })
+      const change = [
+        ...changes.map(([name, value]) => `select set_config('${name}', '${value}', false)`),
+        "select public.set_tenant('ann')",
+      ]
+      const [before, during, after] = await batch('run', [state], [...change, state], [state], change)
+      expect(during).toMatch(/^member_\w+ ann CET 9MB 7s 7s ann$/)
+      expect([after, ...(await batch('run', [state]))]).toEqual([before, before])
+      const sessions = await Promise.all([1, 2, 3, 4].map(() => pool.query(`${state} || current_setting('app.region') as state`)))
+      for (const { rows } of sessions) expect(rows[0].state).toMatch(/^postgres "\$user", public Asia\/Tokyo 5MB 0 0eu$/)
+    })
+
+    it('finds a table in the search path of each command', async () => {
+      const { batch, read } = await openTenants()
+      const inAnn = ['set local search_path = ann', note(1), 'select * from note']
+      const retries = collectEvents('headrace:retry')
+      expect(await batch('run', inAnn, [note('x'), 'select * from note'], inAnn)).toEqual([1, 'x', 1])
+      expect([retries, await read('select count(*) from ann.note')]).toEqual([[], 2])
+    })
+
+    it('shows each query its own settings, and no other query', async () => {
+      const { batch, read } = await openTenants()
+      await batch('run', ["select set_tenant('ann')", note('a')], ["select set_tenant('bob')", note('b')])
+      const before = await read(state)
+      const tenants = ['ann', 'bob', 'ann', 'bob', 'ann', 'bob']
+      expect(await Promise.all(tenants.map((name) => read(`select set_tenant('${name}')`, visible)))).toEqual(
+        tenants.map((name) => `${name[0]}:${name}`),
+      )
+      await expect(read("select set_tenant('ann')", 'delete from note')).rejects.toMatchObject({ code: 'statement-refused' })
+      expect(await Promise.all(tenants.map(() => read(state)))).toEqual(tenants.map(() => before))
+    })
+  })
+})
+
+const noMariadb = serverMissing('mariadb')
+describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, { timeout: 60_000 }, () => {
+  it('clears the user variables of a command and of a query', async () => {
+    const { batch, read } = await openShop(await migrated(mysql('shop', { url: await newDatabase('mariadb') })))
+    const set = ["select @tenant := 'ann'", "select concat(@tenant, '@x')"]
+    expect(await batch('run', set, ['select @tenant'], set)).toEqual(['ann@x', null, 'ann@x'])
+    expect(await batch('run', ['select @tenant'])).toEqual([null])
+    expect(await batch('run', [...set, 'select nothing'], ['select @tenant'])).toEqual(['sql-failed', null])
+    await expect(read(...set)).rejects.toThrow('@tenant does not keep its value')
+    expect(await Promise.all([1, 2, 3, 4].map(() => read('select @tenant')))).toEqual([null, null, null, null])
+  })
+})
