@@ -15,6 +15,9 @@ export const isOwnSchemaName = (name: unknown): name is string =>
 /** Quotes an identifier as standard SQL does. */
 export const quoteIdentifier = (name: string): string => `"${name.replaceAll('"', '""')}"`
 
+/** Quotes a table name that may start with a schema and a dot. */
+export const quoteTableName = (name: string): string => quoteIdentifier(name).replace('.', '"."')
+
 /** Converts a name to lower case as SQLite does, which changes only ASCII letters. */
 export const asciiLowerCase = (name: string): string =>
   /[^ -~]/.test(name) ? name.replace(/[A-Z]/g, (letter) => letter.toLowerCase()) : name.toLowerCase()

@@ -4,7 +4,7 @@ import { runQuery, columnSchemasOf } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import type { ForeignKey, TableCatalog, ValueType } from '../../table-contract.ts'
 import { literal } from '../methods/values.ts'
-import { quoteTableName } from './table-metadata.ts'
+import { quoteTableName } from '../../../std/text/sql-names.ts'
 
 /**
  * Builds an SQL expression that changes whenever a table's definition changes. Every such change rewrites one of these

@@ -8,7 +8,7 @@ import type { PostgresConnection } from '../../../connections/postgres/connectio
 import type { ValueType } from '../../table-contract.ts'
 import { type ColumnConstraints, type ConstraintTexts, constraintsOf } from './column-constraints.ts'
 import { valueTypeOf } from './declared-tables.ts'
-import { quoteIdentifier } from '../../../std/text/sql-names.ts'
+import { quoteTableName } from '../../../std/text/sql-names.ts'
 
 export interface ColumnType {
   /**
@@ -157,9 +157,6 @@ const staleTypeStates = /^(22...|3F000|42703|42704|42804|42883|42P01|42P10|42P21
  * for partial indexes that have since changed.
  */
 const staleIndexStates = /^(21000|23505)$/
-
-/** Quotes a table name that may start with a schema and a dot. */
-export const quoteTableName = (name: string): string => quoteIdentifier(name).replace('.', '"."')
 
 export class TableMetadataCache {
   readonly #tables = new Map<string, TableMetadata>()
