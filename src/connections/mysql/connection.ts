@@ -18,8 +18,11 @@ import { type execute, query, type Result, rowsOf } from './results.ts'
 
 /** How long an interrupted statement may take to stop before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
-/** The bytes of a packet that are reserved for the protocol command and for the separator after XA START. */
-const packetHeadBytes = 8
+/**
+ * The bytes of a packet that are reserved for the protocol command, for the separator after XA START, and for a comment
+ * that tracing adds to the statement. The server closes a connection that exceeds its limit.
+ */
+const reservedPacketBytes = 512
 
 export interface RunOptions {
   readonly timeoutMs: number
@@ -49,6 +52,8 @@ export interface ConnectionState {
   sqlMode: ReadonlySet<string>
   /** The session's `max_allowed_packet`. The server sets this limit at login, and it cannot change afterwards. */
   packetBytesMax: number
+  /** True if the session has `sql_safe_updates` on. */
+  safeUpdates: boolean
   readOnly: boolean
   lockWaitS: number | null
   /**
@@ -120,7 +125,7 @@ export class Connection {
    * size of most texts does not have to be computed.
    */
   fits(text: string): boolean {
-    const bytesMax = this.state.packetBytesMax - packetHeadBytes - (this.pendingXaStart?.length ?? 0)
+    const bytesMax = this.state.packetBytesMax - reservedPacketBytes - (this.pendingXaStart?.length ?? 0)
     return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
   }
 

@@ -23,7 +23,7 @@ interface Login {
 
 /** The callback-based `mysql2` connection that underlies the promise-based connection. */
 export interface CoreConnection extends NodeJS.EventEmitter {
-  readonly config: { clientFlags: number; jsonStrings: boolean; decimalNumbers: boolean; charsetNumber: number } & Login
+  readonly config: { clientFlags: number; jsonStrings: boolean; decimalNumbers: boolean; charsetNumber: number; typeCast: unknown } & Login
   clientEncoding: string
   /** The server's greeting. `mysql2` has no public way to read it from a pooled connection. */
   readonly _handshakePacket?: { readonly serverVersion?: string } | null

@@ -3,10 +3,11 @@
  * - Integers beyond 2^53 become bigint, and sums of integers become integers.
  * - Decimals with fractional digits are strings, because a JavaScript number cannot represent them exactly.
  * - BIT becomes a number, and binary data becomes a Uint8Array.
- * - DATE is a string. DATETIME and TIMESTAMP become a Date, except for a zero date, which stays a string.
+ * - DATE is a string. DATETIME and TIMESTAMP become a Date with its microseconds, except for a zero date, which stays a string.
  */
 import type { FieldPacket, QueryOptions, ResultSetHeader } from 'mysql2/promise'
 import type { Row, SqlValue } from '../../databases/contract.ts'
+import { withMicroseconds } from '../../std/precise-dates.ts'
 import { distinctNames } from '../../std/text/distinct-names.ts'
 import type { CoreConnection } from './driver.ts'
 
@@ -20,6 +21,18 @@ const readOptions = Object.freeze({
   nestTables: false,
   typeCast: true,
 }) as Omit<QueryOptions, 'sql'>
+
+const defaultCast = (_: unknown, next: () => unknown): unknown => next()
+
+/**
+ * Returns the options of one statement. With a list of values, `mysql2` does not look for named placeholders in the
+ * text. A pool's `typeCast` function can be overridden only by another function.
+ */
+function optionsOf({ config }: CoreConnection, sql: string): QueryOptions {
+  const options: QueryOptions = { sql, values: [], ...readOptions }
+  if (typeof config.typeCast === 'function') options.typeCast = defaultCast
+  return options
+}
 
 const decimal = 0
 const float = 4
@@ -47,7 +60,7 @@ function toInteger(value: unknown): SqlValue {
 function toDate(value: unknown): SqlValue {
   if (typeof value !== 'string') return value as SqlValue
   const date = new Date(`${value.replace(' ', 'T')}Z`)
-  return Number.isNaN(date.getTime()) ? value : date
+  return Number.isNaN(date.getTime()) ? value : withMicroseconds(date, value)
 }
 
 function toBytes(value: unknown): SqlValue {
@@ -107,7 +120,9 @@ function converterOf(field: FieldPacket): Convert | null {
 /** Sends one or more statements, and returns one result per statement. Throws the errors of `mysql2` unchanged. */
 export function query(connection: CoreConnection, sql: string, onFields = readDoublesAsText): Promise<Result[]> {
   return new Promise<[results: unknown, fields: unknown]>((resolve, reject) => {
-    connection.query({ sql, ...readOptions }, (error, ...response) => (error ? reject(error) : resolve(response)))?.on('fields', onFields)
+    connection
+      .query(optionsOf(connection, sql), (error, ...response) => (error ? reject(error) : resolve(response)))
+      ?.on('fields', onFields)
   }).then(([results, fields]) => resultsOf(results, fields))
 }
 
@@ -126,7 +141,7 @@ export function queryAllColumns(connection: CoreConnection, sql: string): Promis
  * prepended.
  */
 export function execute(connection: CoreConnection, sql: string): Promise<Result[]> {
-  const options = { sql, ...readOptions }
+  const options = optionsOf(connection, sql)
   return new Promise((resolve, reject) => {
     connection.execute(options, (error, result) => {
       if (error === null) resolve([result as Result])

@@ -264,6 +264,7 @@ export class MysqlSessions implements ConnectionHost {
       branchIdleS: null,
       sqlMode: new Set(),
       packetBytesMax: Number.POSITIVE_INFINITY,
+      safeUpdates: false,
       readOnly: false,
       lockWaitS: null,
       owner: null,
@@ -297,9 +298,10 @@ export class MysqlSessions implements ConnectionHost {
           return null
         },
       )
-      const [settings] = rowsOf((await run('select @@sql_mode as modes, @@max_allowed_packet as packet'))[0])
+      const [settings] = rowsOf((await run('select @@sql_mode as modes, @@max_allowed_packet as packet, @@sql_safe_updates as safe'))[0])
       state.sqlMode = new Set(String(settings?.['modes']).split(','))
       state.packetBytesMax = Number(settings?.['packet'] ?? 1024 ** 2)
+      state.safeUpdates = Number(settings?.['safe']) === 1
     }
     if (state.idleS === null || state.idleS < this.#idleS) {
       await run(sessionSettingsSql(this.#idleS, state.sqlMode))

@@ -22,6 +22,7 @@ import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './configuration-checks.ts'
 import type { MysqlDriver } from '../../connections/mysql/driver.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
+import { exemptFromSafeUpdates } from '../../connections/mysql/safe-updates.ts'
 import { findLockHolders } from './lock-holders.ts'
 import { migrateDatabase, migrationText, moveDatabase } from './system-tables/migrate.ts'
 import { refuseEarlierVariables } from './methods/user-variables.ts'
@@ -360,7 +361,8 @@ export class MysqlParticipant implements Participant {
   async #inSession<T>(use: (query: QueryFunction) => Promise<T>): Promise<T> {
     return this.#pools.withConnection((connection) =>
       use(async (text) => {
-        const [result] = await connection.run(text, { timeoutMs: this.#options.statementTimeoutMs, own: true, shape: text.slice(0, 80) })
+        const options = { timeoutMs: this.#options.statementTimeoutMs, own: true, shape: text.slice(0, 80) }
+        const [result] = await connection.run(exemptFromSafeUpdates(text, connection.state), options)
         return rowsOf(result)
       }),
     )

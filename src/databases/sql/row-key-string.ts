@@ -4,7 +4,7 @@
  */
 import { isDate } from '../../std/date.ts'
 import type { SqlValue } from '../contract.ts'
-import { instantText } from './precise-dates.ts'
+import { instantText } from '../../std/precise-dates.ts'
 
 /**
  * Returns the same string for two keys exactly when their values have the same types and contents. Numbers and bigints

@@ -5,7 +5,7 @@
 import { isDate } from '../../std/date.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
 import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
-import { instantText, microsecondsOf } from './precise-dates.ts'
+import { instantText, microsecondsOf } from '../../std/precise-dates.ts'
 
 export const opaque: ValueType = { store: () => unknown, fold: () => null }
 

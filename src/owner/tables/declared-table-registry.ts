@@ -4,7 +4,7 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
-import { preciseIsoText } from '../../databases/sql/precise-dates.ts'
+import { preciseIsoText } from '../../std/precise-dates.ts'
 import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { isDate } from '../../std/date.ts'

@@ -9,7 +9,7 @@
  */
 import type { Submitted } from '../../app/command.ts'
 import type { Row } from '../../databases/contract.ts'
-import { copyDate } from '../../databases/sql/precise-dates.ts'
+import { copyDate } from '../../std/precise-dates.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { Command } from '../command.ts'

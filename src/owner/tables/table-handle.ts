@@ -3,7 +3,7 @@
  * call to a `TableAccess`.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import { copyDate } from '../../databases/sql/precise-dates.ts'
+import { copyDate } from '../../std/precise-dates.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

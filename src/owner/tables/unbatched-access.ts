@@ -4,7 +4,7 @@
  */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
-import { microsecondsOf } from '../../databases/sql/precise-dates.ts'
+import { microsecondsOf } from '../../std/precise-dates.ts'
 import { isDate } from '../../std/date.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'

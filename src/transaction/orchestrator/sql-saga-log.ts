@@ -250,7 +250,10 @@ class ParticipantLog implements SagaLog {
 
   async leave(owner: string): Promise<void> {
     await this.#transaction(async (database) => {
-      await database.sql`update saga_run set owner = '' where status = 'running' and owner = ${owner}`
+      // With `sql_safe_updates`, MySQL refuses an update without LIMIT if the optimizer prefers to scan the table.
+      if (this.engine === 'mysql')
+        await database.sql`update saga_run set owner = '' where status = 'running' and owner = ${owner} limit 2147483647`
+      else await database.sql`update saga_run set owner = '' where status = 'running' and owner = ${owner}`
       await database.deleteIn(ownerTable, 'owner', [owner])
     })
   }

@@ -1,9 +1,11 @@
-/** Describes the tables that an app declares with `table()`, mostly from SHOW CREATE TABLE, which prints one column, index or constraint per line. */
+/** Describes the tables that an app declares with `table()`, mostly from SHOW CREATE TABLE (`definition.ts`). */
 import type { ReadDatabase, Row } from '../../contract.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { runQuery, columnSchemasOf, idsAfter, tableChangedError } from '../../sql/table-schema.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
+import { linesOf, namesIn, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
+import { seesTriggersSql, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, quoted } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
 
@@ -17,8 +19,7 @@ function tableCondition(name: string, schemaColumn = 'table_schema', tableColumn
   return `${schemaColumn} = ${schema === null ? 'database()' : nameLiteral(schema)} and ${tableColumn} = ${nameLiteral(table)}`
 }
 
-const hasTriggersSql = (name: string): string =>
-  `exists (select 1 from information_schema.triggers where ${tableCondition(name, 'event_object_schema', 'event_object_table')})`
+const hasTriggersSql = (name: string): string => triggerExistsSql((...columns) => tableCondition(name, ...columns))
 
 /**
  * Returns an SQL condition that is true if a cascading foreign key references the table. Only the table's own schema is
@@ -28,19 +29,11 @@ const hasCascadingChildSql = (name: string): string => `exists (select 1 from in
   where ${tableCondition(name, 'constraint_schema', 'referenced_table_name')}
     and (delete_rule not in ('NO ACTION', 'RESTRICT') or update_rule not in ('NO ACTION', 'RESTRICT')))`
 
-const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
-
-/**
- * Returns a query for a table's properties. It also checks for the TRIGGER privilege, because the server hides triggers
- * from an account that lacks it. This check misses a privilege that is granted through a role, because the privilege
- * views in `information_schema` omit such grants.
- */
+/** Returns a query for a table's properties. */
 const tableQuery = (
   name: string,
 ): string => `select concat(table_schema, '.', table_name) as identity, ${hasTriggersSql(name)} as has_triggers,
-  exists (select 1 from information_schema.user_privileges where ${triggerGrantedSql})
-    or exists (select 1 from information_schema.schema_privileges where ${triggerGrantedSql} and t.table_schema like table_schema)
-    or exists (select 1 from information_schema.table_privileges where ${triggerGrantedSql} and ${tableCondition(name)}) as sees_triggers,
+  ${seesTriggersSql((...columns) => tableCondition(name, ...columns))} as sees_triggers,
   ${hasCascadingChildSql(name)} as has_cascading_child, table_type as kind
 from information_schema.tables t where ${tableCondition(name)}`
 
@@ -66,8 +59,7 @@ export const tableCatalog: TableCatalog = {
     const definition = definitionOf(await runQuery(database, definitionQuery(name)))
     const columns = (await runQuery(database, columnsQuery(name))).filter(({ extra }) => !/invisible/i.test(textOf(extra)))
     if (table === undefined || columns.length === 0) throw tableChangedError(name)
-    const lines = (definition ?? '').split('\n').map((line) => line.trim().replace(/( COMMENT '([^'\\]|''|\\.)*')?,?$/, ''))
-    const unique = lines.filter((line) => /^(PRIMARY|UNIQUE) KEY/.test(line)).map((line) => line.slice(line.indexOf('(')))
+    const lines = linesOf(definition)
     const foreignKeyLines = lines.filter((line) => /^CONSTRAINT (`[^`]*`)+ FOREIGN KEY/.test(line))
     const foreignKeys = foreignKeyLines.map(foreignKeyOf)
     const columnMetadata = columns.map((column) => {
@@ -86,9 +78,9 @@ export const tableCatalog: TableCatalog = {
       name,
       identity: textOf(table['identity']),
       version: versionOf(definition, table['has_triggers']),
-      columns: columnSchemasOf(columnMetadata, checks, [...unique, ...foreignKeys.flatMap((key) => key.columns)]),
-      primaryKey: namesIn(lines.find((line) => line.startsWith('PRIMARY KEY'))),
-      uniqueKeys: unique.filter((key) => /^\((`[^`]+`( DESC)?,?)+\)/.test(key)).map(namesIn),
+      columns: columnSchemasOf(columnMetadata, checks, [...uniqueIndexesOf(lines), ...foreignKeys.flatMap((key) => key.columns)]),
+      primaryKey: primaryKeyOf(lines),
+      uniqueKeys: uniqueKeysOf(lines),
       foreignKeys,
       sideEffects: sideEffectsOf(table),
       cascades: cascadesOf(table, foreignKeyLines),
@@ -120,8 +112,6 @@ export const tableCatalog: TableCatalog = {
 
 /** MySQL 8 returns some columns of information_schema as bytes. */
 const textOf = (value: unknown): string => (value instanceof Uint8Array ? Buffer.from(value).toString() : String(value))
-
-const namesIn = (sql = ''): string[] => [...sql.matchAll(/`([^`]+)`/g)].map(([, name]) => name as string)
 
 function defaultIn(line: string): string | null {
   const [, found = null] = /^(?:`[^`]*`)+(?:[^']|'(?:[^'\\]|\\.)*')*? DEFAULT (.*?)(?: CHECK \(.*)?$/.exec(line) ?? []

@@ -57,7 +57,11 @@ export class MetadataCheck {
   }
 
   #assertUnchanged(table: TableMetadata, definitionResult: Result | undefined): void {
-    if (definitionOf(rowsOf(definitionResult)) === table.definition) return
+    if (definitionOf(rowsOf(definitionResult)) !== table.definition) this.refuseAltered(table)
+  }
+
+  /** Drops the cached metadata of a table that has changed, and throws 'sql-conflict'. */
+  refuseAltered(table: TableMetadata): never {
     const { name, catalog } = this.#options
     catalog.invalidate(table.name)
     throw new HeadraceError('sql-conflict', `The table '${table.name}' of MySQL '${name}' was changed. Try again.`, {

@@ -6,6 +6,7 @@
  * - The type, character set and collation of each column (`databases/mysql/methods/columns.ts`).
  * - The unique keys. An upsert on a key that is not unique would only ever insert.
  * - The columns by which a newly written row can be read back (`databases/mysql/methods/returning.ts`).
+ * - The constraints, triggers and system versioning, which can observe each single update of a row.
  *
  * Another program may alter a table at any time, and the server would still accept a statement that was built for the
  * old definition. For example, '00123' sent as a number would be stored as 123. So the definition is cached too, and is
@@ -17,6 +18,8 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { rowsOf } from '../../../connections/mysql/results.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { tableChangedError } from '../../sql/table-schema.ts'
+import { constraintsOf, linesOf, overlapKeyPattern, primaryKeyOf, type RowConstraint, rowEndOf, uniqueKeysOf } from './definition.ts'
+import { seesTriggersSql, type TableCondition, triggerExistsSql } from './triggers.ts'
 import { Charsets } from '../methods/charsets.ts'
 import { type Column, isLossyFloat, kindOf } from '../methods/columns.ts'
 import type { Quote } from '../methods/values.ts'
@@ -40,6 +43,16 @@ export interface TableMetadata {
   readonly autoIncrement: string | null
   /** The column defaults that are expressions, by lowercase column name. */
   readonly defaults: ReadonlyMap<string, string>
+  readonly constraints: readonly RowConstraint[]
+  /**
+   * Whether an update trigger or system versioning acts on each update, even if the update changes nothing. 'unknown'
+   * for a view, and if the account may not see triggers.
+   */
+  readonly observesUpdates: boolean | 'unknown'
+  /** An SQL condition that is true if the table has an update trigger now. Creating a trigger does not change `definition`. */
+  readonly updateTriggerSql: string
+  /** True if the table has a key WITHOUT OVERLAPS. MariaDB refuses ON DUPLICATE KEY UPDATE on such a table. */
+  readonly hasOverlapKey: boolean
   /** The output of SHOW CREATE TABLE. Null for a view, or if the account may not read the definition. */
   readonly definition: string | null
 }
@@ -64,16 +77,21 @@ export class TableMetadataCache {
     const cached = this.#tables.get(name)
     if (cached !== undefined && columns.every((column) => cached.columns.has(column.toLowerCase()))) return cached
     const [schema, tableName] = splitTableName(name)
-    const where = `table_schema = ${schema === null ? 'database()' : this.#quote(schema)} and table_name = ${this.#quote(tableName)}`
+    const isTable: TableCondition = (schemaColumn, tableColumn) =>
+      `${schemaColumn} = ${schema === null ? 'database()' : this.#quote(schema)} and ${tableColumn} = ${this.#quote(tableName)}`
+    const where = isTable('table_schema', 'table_name')
+    const updateTriggerSql = triggerExistsSql(isTable, 'UPDATE')
     const query = async (text: string) => rowsOf((await connection.run(text, { ...options, shape: `looking up the table ${name}` }))[0])
     // Read the table's definition before its other metadata. After the first statement on the table, the definition is read again
     // and compared with this one. That detects any change made during the metadata queries below.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
-    const [table] = await query(`select engine as engine from information_schema.tables where ${where}`)
+    const [table] = await query(
+      `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${seesTriggersSql(isTable)} as sees_triggers from information_schema.tables t where ${where}`,
+    )
     if (table === undefined && definition === null)
       throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)
     const columnRows = await query(
-      `select column_name as name, data_type as type, coalesce(numeric_scale, datetime_precision) as places, character_set_name as charset, collation_name as collation, extra as extra, column_type as whole_type, column_default as otherwise from information_schema.columns where ${where}`,
+      `select column_name as name, data_type as type, coalesce(numeric_scale, datetime_precision) as places, character_set_name as charset, collation_name as collation, extra as extra, is_nullable as nullable, column_type as whole_type, column_default as otherwise from information_schema.columns where ${where}`,
     )
     const keys = await query(
       `select index_name as name, column_name as col, sub_part as part from information_schema.statistics where ${where} and non_unique = 0`,
@@ -85,6 +103,12 @@ export class TableMetadataCache {
     for (const row of columnRows) described.set(String(row['name']).toLowerCase(), await this.#describeColumn(row, query))
     const parts = keys as unknown as KeyPart[]
     const autoIncrementRow = columnRows.find((row) => /auto_increment/i.test(String(row['extra'])))
+    const lines = linesOf(definition)
+    const hasOverlapKey = overlapKeyPattern.test(definition ?? '')
+    // information_schema lists the columns of a period as if they were ordinary key columns.
+    const hasPeriodInKeys = hasOverlapKey || rowEndOf(definition ?? '') !== undefined
+    const primaryKey = hasPeriodInKeys ? primaryKeyOf(lines) : parts.filter((part) => part.name === 'PRIMARY').map(({ col }) => String(col))
+    const seesTriggers = Number(table['sees_triggers']) === 1 && table['engine'] !== null
     const found: TableMetadata = {
       name,
       engine: table['engine'] === null ? null : String(table['engine']),
@@ -92,11 +116,18 @@ export class TableMetadataCache {
       floatColumns: columnRows
         .filter((row) => isLossyFloat(described.get(String(row['name']).toLowerCase())) && !/invisible/i.test(String(row['extra'])))
         .map((row) => String(row['name'])),
-      uniqueKeys: uniqueKeys(parts),
+      uniqueKeys: hasPeriodInKeys ? uniqueKeysOf(lines).map(keySignatureOf) : uniqueKeys(parts),
       uniqueIndexCount: new Set(parts.map((part) => part.name)).size,
-      primaryKey: parts.filter((part) => part.name === 'PRIMARY').map(({ col }) => String(col).toLowerCase()),
+      primaryKey: primaryKey.map((column) => column.toLowerCase()),
       autoIncrement: autoIncrementRow === undefined ? null : String(autoIncrementRow['name']).toLowerCase(),
       defaults: new Map(columnRows.flatMap(defaultOf)),
+      constraints: constraintsOf(
+        lines,
+        [...described.keys()].filter((column) => described.get(column)?.isUnsigned),
+      ),
+      observesUpdates: Number(table['observed']) === 1 || (seesTriggers ? false : 'unknown'),
+      updateTriggerSql,
+      hasOverlapKey,
       definition,
     }
     this.#tables.set(name, found)
@@ -145,6 +176,8 @@ export class TableMetadataCache {
       type,
       scale: row['places'] === null ? null : Number(row['places']),
       isUnsigned: /\bunsigned\b/.test(String(row['whole_type'])),
+      isNullable: row['nullable'] === 'YES',
+      isGenerated: /(virtual|stored) generated|persistent/i.test(String(row['extra'])),
       charset,
       collation: row['collation'] === null ? null : String(row['collation']),
       canEncode: charset === null ? null : await this.#charsets.canEncodeFor(charset, query),

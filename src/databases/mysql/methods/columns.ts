@@ -23,6 +23,9 @@ export interface Column {
   /** The number of digits after the decimal point, or null if the type does not define it. */
   readonly scale: number | null
   readonly isUnsigned: boolean
+  readonly isNullable: boolean
+  /** True for a generated column, and for the row start and row end of a system-versioned table. The server refuses values for them. */
+  readonly isGenerated: boolean
   readonly charset: string | null
   readonly collation: string | null
   /** Tests whether the column's character set can encode all characters of a string. Null if it can encode every character. */
@@ -186,7 +189,7 @@ function foldKey({ kind, collation }: Column, key: string): string | null {
     }
     case 'moment':
       if (/^'\d{4}-\d\d-\d\d'$/.test(key)) return `${key.slice(0, -1)} 00:00:00.000'`
-      return /^'\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}'$/.test(key) ? key : null
+      return /^'\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}(?!000)(\d{3})?'$/.test(key) ? key : null
     case 'uuid':
       return key.startsWith("'") ? key.replaceAll('-', '').toLowerCase() : null
     case 'other':

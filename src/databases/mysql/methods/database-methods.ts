@@ -11,15 +11,20 @@ import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter } from 
 import { keySignatureOf, quoted, type TableMetadata } from '../catalog/table-metadata.ts'
 import { MetadataCheck, type MetadataCheckOptions } from '../catalog/metadata-check.ts'
 import type { RunOptions, Connection } from '../../../connections/mysql/connection.ts'
+import { exemptFromSafeUpdates } from '../../../connections/mysql/safe-updates.ts'
 import { errno } from '../../../connections/mysql/errors.ts'
-import { type Change, changeShape, changeStatements, type Literals } from './updates.ts'
+import type { Literals } from './updates.ts'
+import { update } from './update-steps.ts'
 import { areDistinct, type Column, keyConstant, isLossyFloat, keyLiteral, valueLiteral } from './columns.ts'
 import { restoreFloatPrecision, hasLossyFloats, shortestFloat } from './floats.ts'
-import { type Assignments, insert, insertIgnoringDuplicates, type StatementSender, type LiteralRows, upsert } from './inserts.ts'
+import { storedKeyText } from './existing-rows.ts'
+import { insert, insertIgnoringDuplicates, valuesOf } from './inserts.ts'
+import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
+import { type Upsert, upsert } from './upserts.ts'
 import { insertReturning, readByKey, type ReturningContext } from './returning.ts'
 import { runForOrm } from './orm-statements.ts'
 import { statementOf } from './raw-sql.ts'
-import { changedRows, matchedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
+import { changedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { clearingSql, forgetVariables, recordVariables } from './user-variables.ts'
 import type { Quote } from './values.ts'
 
@@ -144,8 +149,12 @@ class MethodExecution implements StatementSender {
     this.#run = run
   }
 
-  get countsFoundRows(): boolean {
-    return this.#connection.foundRows
+  get name(): string {
+    return this.#options.name
+  }
+
+  get mariadb(): boolean {
+    return this.#options.mariadb
   }
 
   async sql({ parts, values, orm: anyOrm }: SqlCall): Promise<Row[]> {
@@ -181,14 +190,14 @@ class MethodExecution implements StatementSender {
     const table = await catalog.get(name, keyColumns, this.#connection, this.#run)
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     const literals = this.#keyLiterals(columns, keys)
-    const lists = inListsOf(columns, literals)
+    const lists = this.#inListsOf(columns, literals)
     // The same row can match two of the IN lists, if the lists contain different keys that the server treats as equal.
     const mayRepeat = lists.length > 1 && !areDistinct(columns, literals)
     const floats = lossyFloatsOf(table, options.columns)
     // Select each FLOAT again as a double under the same name. If two result columns have the same name, the row object gets the
     // later value.
     const extraColumns = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`)
-    if (mayRepeat) extraColumns.push(`, concat_ws(',', ${columns.map(storedText).join(', ')}) as ${storedKeyColumn}`)
+    if (mayRepeat) extraColumns.push(`, ${storedKeyText(columns)} as ${storedKeyColumn}`)
     const rows: Row[] = []
     const foundBy = new Map<SqlValue | undefined, string>()
     const limit = options.limit === undefined ? '' : ` limit ${Math.trunc(options.limit)}`
@@ -214,13 +223,13 @@ class MethodExecution implements StatementSender {
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     this.#options.onWrite()
     let changed = 0
-    for (const list of inListsOf(columns, this.#keyLiterals(columns, keys)))
+    for (const list of this.#inListsOf(columns, this.#keyLiterals(columns, keys)))
       changed += changedRows((await this.send(table, [`${head} (${list})`], head))[0])
     return changed
   }
 
   async insertMany(name: string, rows: readonly Row[], { onConflict, returning }: InternalInsertOptions): Promise<Row[] | number> {
-    const input = await this.#toLiteralRows(name, rows, [], returning)
+    const input = withoutGenerated(await this.#toLiteralRows(name, rows, [], returning), [])
     const ignoresDuplicates = onConflict === 'ignore'
     this.#options.onWrite()
     if (returning === undefined) return ignoresDuplicates ? insertIgnoringDuplicates(this, input) : insert(this, input)
@@ -228,26 +237,25 @@ class MethodExecution implements StatementSender {
   }
 
   async upsertMany(name: string, key: readonly string[], rows: readonly Row[], options: InternalUpsertOptions): Promise<Row[] | number> {
-    const { names } = this.#options
-    const { add, returning } = options
+    const { catalog } = this.#options
+    const { add = [], returning } = options
     const others = nonKeyColumns(key, Object.keys(rows[0] ?? {}), this.#options.name)
-    const input = await this.#toLiteralRows(name, rows, [], returning)
-    const { table, target } = input
+    const input = withoutGenerated(await this.#toLiteralRows(name, rows, [], returning), [...key, ...add])
+    const { table } = input
     if (!table.uniqueKeys.includes(keySignatureOf(key)) && table.engine !== null) {
       throw new HeadraceError(
         'sql-failed',
         `The columns ${key.join(', ')} are not a unique key of the table '${name}' of MySQL '${this.#options.name}', so an upsert on these columns would insert every row again.`,
       )
     }
-    const changed = changedColumns(key, others, options, (each) => table.primaryKey.includes(each.toLowerCase()))
-    const changes: Assignments = (newValueOf) =>
-      changed.map((each) => {
-        const column = names.column(each)
-        return `${column} = ${add?.includes(each) ? `${target}.${column} + ` : ''}${newValueOf(column)}`
-      })
-    const keyColumns = new Map(key.map((each) => [quoted(each), this.#options.catalog.columnOf(table, each)]))
+    const plan: Upsert = {
+      key: [...new Set(key)].map((each) => catalog.columnOf(table, each)),
+      changed: changedColumns(key, others, options, (each) => table.primaryKey.includes(each.toLowerCase()))
+        .filter((each) => columnIndexOf(input, each) >= 0)
+        .map((each) => ({ column: catalog.columnOf(table, each), isAdded: add.includes(each) })),
+    }
     this.#options.onWrite()
-    if (returning === undefined) return upsert(this, input, keyColumns, changes)
+    if (returning === undefined) return upsert(this, input, plan)
 
     // A key that contains null matches no existing row. Such a row is always new, so it is inserted and read back as in `insertMany`.
     const partition = (hasNull: boolean): [LiteralRows, number[]] => {
@@ -256,53 +264,33 @@ class MethodExecution implements StatementSender {
     }
     const [[keyed, keyedPositions], [keyless, keylessPositions]] = [partition(false), partition(true)]
     const context = this.#returningContext(table, returning)
-    await upsert(this, keyed, keyColumns, changes)
+    await upsert(this, keyed, plan)
     const found = await readByKey(context, keyed, key, keyedPositions)
     return keylessPositions.length === 0 ? found : [...found, ...(await insertReturning(context, keyless, keylessPositions, false))]
   }
 
   #returningContext(table: TableMetadata, columns: readonly string[]): ReturningContext {
-    const { name, mariadb, quote, catalog } = this.#options
-    return { name, mariadb, quote, sender: this, wanted: new Map(columns.map((each) => [each, catalog.columnOf(table, each)])) }
+    const { quote, catalog } = this.#options
+    return { quote, sender: this, wanted: new Map(columns.map((each) => [each, catalog.columnOf(table, each)])) }
   }
 
   /** Implements `updateMany` and `addMany`. Returns the total number of matches, so a table row that two input rows match counts twice. */
-  async change(mode: Change['mode'], name: string, keyColumns: readonly string[], inputRows: readonly Row[]): Promise<number> {
+  async change(mode: 'set' | 'add', name: string, keyColumns: readonly string[], inputRows: readonly Row[]): Promise<number> {
     const { catalog, mariadb } = this.#options
     const others = nonKeyColumns(keyColumns, Object.keys(inputRows[0] ?? {}), this.#options.name)
     const distinct = [...new Set(keyColumns)]
-    const { table, target, names, rows } = await this.#toLiteralRows(name, inputRows, distinct)
+    const given = await this.#toLiteralRows(name, inputRows, distinct)
     if (others.length === 0) return 0
-    const change: Change = { mode, target, names, mariadb, key: distinct.map((each) => catalog.columnOf(table, each)) }
+    const writable = mode === 'set' ? withoutGenerated(given, distinct) : given
+    // If the call would change only generated columns, let the server refuse it.
+    const input = writable.names.length > distinct.length ? writable : given
+    const { table, target, names, rows } = input
+    const key = distinct.map((each) => catalog.columnOf(table, each))
+    const changed = others
+      .filter((each) => input === given || columnIndexOf(input, each) >= 0)
+      .map((each) => ({ column: catalog.columnOf(table, each), isAdded: mode === 'add' }))
     this.#options.onWrite()
-    let found = 0
-    for (const chunk of this.chunks(rows)) {
-      const [updated, counted] = await this.send(table, changeStatements(change, chunk), changeShape(change))
-      found += this.#countMatches(table, matchedRows(updated), rowsOf(counted)[0])
-    }
-    return found
-  }
-
-  /**
-   * Returns the number of input rows that matched a table row in an update, including input rows that repeat a key.
-   * `count` comes from a query that runs after the update. That query sees the rows that the update `matched`, and also
-   * any rows that other sessions have inserted since. Throws 'sql-conflict' if there are such new rows.
-   */
-  #countMatches(table: TableMetadata, matched: number, count: Row | undefined): number {
-    const repeatCount = Number(count?.['again'] ?? 0)
-    if (repeatCount === 0) return matched
-    const reached = Number(count?.['reached'])
-    // For a view, the UPDATE and the count query may report different numbers of rows, because several rows of the view can map
-    // to one matched table row.
-    if (reached === matched || table.engine === null) return reached + repeatCount
-    const { name } = this.#options
-    throw new HeadraceError(
-      'sql-conflict',
-      `A row was inserted into the table '${table.name}' of MySQL '${name}' while its key was being updated. Try again.`,
-      {
-        details: { database: name, table: table.name },
-      },
-    )
+    return update(this, table, { target, names, mariadb, key, changed }, rows)
   }
 
   /**
@@ -358,21 +346,41 @@ class MethodExecution implements StatementSender {
   }
 
   send(table: TableMetadata, texts: readonly string[], shape: string): Promise<Result[]> {
-    return this.#metadataCheck.send(table, texts, this.#connection, { ...this.#run, shape })
+    const connection = this.#connection
+    return this.#metadataCheck.send(
+      table,
+      texts.map((text) => exemptFromSafeUpdates(text, connection.state)),
+      connection,
+      { ...this.#run, shape },
+    )
+  }
+
+  refuseAltered(table: TableMetadata): never {
+    return this.#metadataCheck.refuseAltered(table)
+  }
+
+  /** Formats the keys as IN lists, each small enough for one statement. */
+  #inListsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
+    // Leave out null keys if possible, because MySQL matches no TIME value in a list that contains a null.
+    const possible = keys.filter((key) => !key.includes('null'))
+    const constants = (possible.length > 0 ? possible : keys).map((key) =>
+      columns.map((column, position) => keyConstant(column, key[position] as string)),
+    )
+    return this.chunks(constants).map((chunk) => (columns.length > 1 ? valuesOf(chunk) : chunk.map(([constant]) => constant).join(', ')))
   }
 }
 
-/** Formats the keys as IN lists, each small enough for one statement. */
-function inListsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
-  // Leave out null keys if possible, because MySQL matches no TIME value in a list that contains a null.
-  const possible = keys.filter((key) => !key.includes('null'))
-  const texts = (possible.length > 0 ? possible : keys).map((key) => {
-    const text = columns.map((column, position) => keyConstant(column, key[position] as string)).join(', ')
-    return columns.length > 1 ? `(${text})` : text
-  })
-  const lists: string[] = []
-  for (let at = 0; at < texts.length; at += rowsPerStatementMax) lists.push(texts.slice(at, at + rowsPerStatementMax).join(', '))
-  return lists
+/**
+ * Removes the generated columns from the rows, except for the columns in `kept`. A row that was read contains them, and
+ * the server would refuse to write that row back.
+ */
+function withoutGenerated(input: LiteralRows, kept: readonly string[]): LiteralRows {
+  const removed = new Set<number>()
+  for (const { name, isGenerated } of input.table.columns.values()) if (isGenerated) removed.add(columnIndexOf(input, name))
+  if (removed.size === 0) return input
+  for (const name of kept) removed.delete(columnIndexOf(input, name))
+  const isWritten = (_: string, index: number): boolean => !removed.has(index)
+  return { ...input, names: input.names.filter(isWritten), rows: input.rows.map((row) => row.filter(isWritten)) }
 }
 
 /**
@@ -382,6 +390,3 @@ function inListsOf(columns: readonly Column[], keys: readonly Literals[]): strin
 function lossyFloatsOf({ columns, floatColumns }: TableMetadata, wanted: readonly string[] | undefined): readonly string[] {
   return wanted === undefined ? floatColumns : wanted.filter((name) => isLossyFloat(columns.get(name.toLowerCase())))
 }
-
-/** Returns an SQL expression that encodes a column's stored value as a string. Different values produce different strings. */
-const storedText = ({ name, kind }: Column): string => `hex(cast(${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`

@@ -1,37 +1,22 @@
 /**
- * Builds and runs the statements of `insertMany` and `upsertMany`.
+ * Builds and runs the statements of `insertMany`.
  *
- * ON DUPLICATE KEY UPDATE applies to a conflict on any unique key. So if a table has several unique keys, an upsert
- * includes a guard that fails the statement when a row conflicts on a key other than the upsert key. That row is then
- * written with a plain UPDATE on the upsert key. If the UPDATE matches nothing, the row is inserted alone, and the
- * server's error names the violated key.
+ * Duplicates are not skipped with INSERT IGNORE, which turns other errors into warnings. It also takes only a shared
+ * lock on the existing row, so two transactions that then update the row would deadlock. Instead there are two ways:
+ *
+ * - ON DUPLICATE KEY UPDATE with an assignment that changes nothing. That is still an update, so it is used only if
+ *   the table has no update trigger and no system versioning.
+ * - Otherwise, the rows that exist are looked up and left out. The other rows are inserted by a statement that fails on
+ *   a duplicate before it updates anything. A failed statement writes nothing, so its rows are bisected.
  */
-import { errnoOf } from '../../../connections/mysql/errors.ts'
-import { changedRows, matchedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
+import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
+import { changedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
+import type { Column } from './columns.ts'
+import { lockExisting, storedKeysOf } from './existing-rows.ts'
+import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
 import type { Literals } from './updates.ts'
-import { asStored, type Column, keyConstant } from './columns.ts'
-
-/** The rows to write to a table, with each value formatted as an SQL literal. */
-export interface LiteralRows {
-  readonly table: TableMetadata
-  /** The name of the table, quoted. */
-  readonly target: string
-  /** The quoted names of the rows' columns. */
-  readonly names: readonly string[]
-  readonly rows: readonly Literals[]
-}
-
-/** Sends the statements of one database method call on its connection. */
-export interface StatementSender {
-  /** True if the connection reports the number of rows that an update matched, instead of the number that it changed. */
-  readonly countsFoundRows: boolean
-  /** Runs the statements and returns one result for each. Uses a single round trip if the pool allows it. */
-  send(table: TableMetadata, texts: readonly string[], shape: string): Promise<Result[]>
-  /** Splits the rows into chunks that each fit into one statement. */
-  chunks(rows: readonly Literals[]): Literals[][]
-}
 
 /**
  * Used to make a statement fail on purpose, because an SQL expression cannot raise an error directly. Adding 1 to this
@@ -44,8 +29,17 @@ export const insertHead = ({ target, names }: LiteralRows): string => `insert in
 export const valuesOf = (rows: readonly Literals[]): string => rows.map((row) => `(${row.join(', ')})`).join(', ')
 
 /** Returns an assignment that changes nothing, but evaluates `expression` for each row that has a duplicate key. */
-export const noopAssignment = (expression: string, target: string, name: string | undefined): string =>
-  `${name} = if(${expression}, ${target}.${name}, ${target}.${name})`
+const noopAssignment = (expression: string, { target, names }: LiteralRows): string =>
+  `${names[0]} = if(${expression}, ${target}.${names[0]}, ${target}.${names[0]})`
+
+/** Returns an assignment that changes nothing, but fails the statement if `condition` is true for a row that has a duplicate key. */
+export const guardAssignment = (condition: string, input: LiteralRows): string => noopAssignment(`${uint64Max} + (${condition}) > 0`, input)
+
+export const isGuardFailure = (error: unknown): boolean =>
+  errnoOf(error) === outOfRangeErrno && errorMessage(error).includes(`${uint64Max} + `)
+
+/** Returns true if an update that changes nothing is allowed on the table, and is certain to have no effect. */
+export const allowsNoopUpdate = (table: TableMetadata): boolean => table.observesUpdates === false && !table.hasOverlapKey
 
 /** Inserts the rows. `updates` are the assignments to apply if a row already exists. Without them, a duplicate key is an error. */
 export async function insert(sender: StatementSender, input: LiteralRows, updates: readonly string[] = []): Promise<number> {
@@ -58,87 +52,126 @@ export async function insert(sender: StatementSender, input: LiteralRows, update
 }
 
 /**
- * Inserts the rows, and skips those whose key already exists. Other errors are not ignored. `guards` are extra
- * assignments for ON DUPLICATE KEY UPDATE. They change nothing, but can fail the statement if a row conflicts on the
- * wrong unique key.
+ * Inserts the rows, skips those whose key already exists, and returns the number of inserted rows. Other errors are not
+ * ignored. `guards` are extra assignments from `guardAssignment`, for a table that `allowsNoopUpdate`.
  */
 export async function insertIgnoringDuplicates(
   sender: StatementSender,
   input: LiteralRows,
   guards: readonly string[] = [],
 ): Promise<number> {
-  const { table, target, names } = input
-  // If the connection counts matched rows instead of changed rows (CLIENT_FOUND_ROWS), the affected-row count does not
-  // distinguish a skipped duplicate from an insert. In that case the duplicates are counted in a session variable.
-  if (!sender.countsFoundRows) return insert(sender, input, [...guards, `${names[0]} = ${target}.${names[0]}`])
-  const head = insertHead(input)
-  const updates = [...guards, noopAssignment('(@headrace_kept := @headrace_kept + 1) > 0', target, names[0])]
-  const chunks = sender.chunks(input.rows)
-  let results: Result[] = []
-  for (const [at, chunk] of chunks.entries()) {
-    const texts = [`${head} ${valuesOf(chunk)} on duplicate key update ${updates.join(', ')}`]
-    if (at === 0) texts.unshift('set @headrace_kept = 0')
-    if (at === chunks.length - 1) texts.push('select @headrace_kept as kept')
-    results = await sender.send(table, texts, head)
-  }
-  return input.rows.length - Number(rowsOf(results.at(-1))[0]?.['kept'] ?? 0)
+  if (!allowsNoopUpdate(input.table)) return (await insertMissing(sender, input, false)).size
+  // The affected-row count does not distinguish a skipped duplicate from an insert if the connection counts matched rows
+  // (CLIENT_FOUND_ROWS), so the duplicates are counted in a session variable.
+  const updates = [...guards, noopAssignment('(@headrace_kept := @headrace_kept + 1) > 0', input)].join(', ')
+  const calls = sender.chunks(input.rows).map((chunk) => [`${insertHead(input)} ${valuesOf(chunk)} on duplicate key update ${updates}`])
+  return input.rows.length - Number((await sendNoopUpdates(sender, input, '0', calls)).kept)
 }
 
-/** Returns the assignments that an upsert applies to an existing row. `newValueOf` returns the SQL expression for a column's new value. */
-export type Assignments = (newValueOf: (name: string) => string) => readonly string[]
+/**
+ * Inserts each row with a separate statement, for which the server reports the row's AUTO_INCREMENT value. Returns the
+ * result of each statement, or null for a row that was skipped as a duplicate.
+ */
+export async function insertEach(sender: StatementSender, input: LiteralRows, ignoresDuplicates: boolean): Promise<(Result | null)[]> {
+  if (ignoresDuplicates && !allowsNoopUpdate(input.table)) {
+    const inserted = await insertMissing(sender, input, true)
+    return input.rows.map((_, at) => inserted.get(at) ?? null)
+  }
+  const head = insertHead(input)
+  const all: (Result | null)[] = []
+  for (const chunk of sender.chunks(input.rows)) {
+    const inserts = chunk.map((row) => `${head} ${valuesOf([row])}`)
+    if (ignoresDuplicates) {
+      const recordSkipped = (at: number): string => noopAssignment(`(@headrace_kept := concat(@headrace_kept, ' ${at}')) is null`, input)
+      const texts = inserts.map((text, at) => `${text} on duplicate key update ${recordSkipped(at)}`)
+      const { results, kept } = await sendNoopUpdates(sender, input, "'kept'", [texts])
+      const skipped = new Set(kept.split(' '))
+      all.push(...results.map((result, at) => (skipped.has(String(at)) ? null : result)))
+    } else all.push(...(await sender.send(input.table, inserts, head)))
+  }
+  return all
+}
 
-/** Inserts the rows, or updates them if their key exists. `keyColumns` contains the columns of that key, by their quoted names. */
-export async function upsert(
+/**
+ * Sends statements that record their duplicates in `@headrace_kept`, and returns the final value of that variable. Each
+ * of `calls` is one round trip. Throws 'sql-conflict' if the table has gained an update trigger since its metadata was read.
+ */
+async function sendNoopUpdates(
   sender: StatementSender,
   input: LiteralRows,
-  keyColumns: ReadonlyMap<string, Column>,
-  assignments: Assignments,
-): Promise<number> {
-  const key = [...keyColumns.keys()]
-  const changes = assignments((name) => `values(${name})`)
-  const write = async (subset: LiteralRows, guards: readonly string[]): Promise<number> => {
-    if (changes.length === 0) return insertIgnoringDuplicates(sender, subset, guards)
-    await insert(sender, subset, [...guards, ...changes])
-    // Ignore the server's count of affected rows, which is 1 for an insert, and 2, 1 or 0 for an update. The caller expects a
-    // count of 1 for each row.
-    return subset.rows.length
+  initial: string,
+  calls: readonly (readonly string[])[],
+): Promise<{ readonly results: Result[]; readonly kept: string }> {
+  const { table } = input
+  const read = `select concat(@headrace_kept) as kept, ${table.updateTriggerSql} as has_trigger`
+  const results: Result[] = []
+  for (const [at, texts] of calls.entries()) {
+    const [before, after] = [at === 0 ? [`set @headrace_kept = ${initial}`] : [], at === calls.length - 1 ? [read] : []]
+    results.push(...(await sender.send(table, [...before, ...texts, ...after], insertHead(input))))
   }
-  if (input.table.uniqueIndexCount < 2) return write(input, [])
+  const [row] = rowsOf(results.at(-1))
+  if (Number(row?.['has_trigger']) === 1) sender.refuseAltered(table)
+  return { results: results.slice(1, -1), kept: String(row?.['kept'] ?? 0) }
+}
 
-  const matchesOwnKey = key.map((name) => `${input.target}.${name} = values(${name})`).join(' and ')
-  const guard = noopAssignment(`${uint64Max} + ((${matchesOwnKey}) is not true) > 0`, input.target, key[0])
-  // A failed statement writes nothing, so its rows can be bisected to find the row that conflicts on a unique key other than the
-  // upsert key.
-  const writeGuarded = async (rows: readonly Literals[]): Promise<number> => {
+/**
+ * Inserts the rows whose keys do not exist, without updating any row. Returns the result of each inserted row's
+ * statement, by the row's index. If `isSeparate` is true, each row has its own statement.
+ */
+async function insertMissing(sender: StatementSender, input: LiteralRows, isSeparate: boolean): Promise<Map<number, Result>> {
+  const { table } = input
+  const head = insertHead(input)
+  // The guard tells a duplicate in this table from a duplicate that a trigger causes in another table, and it locks the
+  // existing row exclusively.
+  const tail = table.hasOverlapKey ? '' : ` on duplicate key update ${guardAssignment('1', input)}`
+  const rowsAt = (indexes: readonly number[]): Literals[] => indexes.map((at) => input.rows[at] as Literals)
+  const inserted = new Map<number, Result>()
+  const write = async (indexes: readonly number[]): Promise<void> => {
+    const texts = (isSeparate ? rowsAt(indexes).map((row) => [row]) : [rowsAt(indexes)]).map((rows) => `${head} ${valuesOf(rows)}${tail}`)
+    const savepoint = texts.length > 1 ? ['savepoint headrace_rows'] : []
     try {
-      return await write({ ...input, rows }, [guard])
+      const results = (await sender.send(table, [...savepoint, ...texts], head)).slice(savepoint.length)
+      for (const [nth, at] of indexes.entries()) inserted.set(at, results[isSeparate ? nth : 0] as Result)
     } catch (error) {
-      if (errnoOf(error) !== outOfRangeErrno || !errorMessage(error).includes(`${uint64Max} + `)) throw error
-      if (rows.length === 1) return updateOrInsert(sender, { ...input, rows }, keyColumns, assignments)
-      const half = Math.ceil(rows.length / 2)
-      return (await writeGuarded(rows.slice(0, half))) + (await writeGuarded(rows.slice(half)))
+      if (!(table.hasOverlapKey ? errnoOf(error) === errno.duplicateKey : isGuardFailure(error))) throw error
+      if (savepoint.length > 0) await sender.send(table, ['rollback to savepoint headrace_rows'], head)
+      if (indexes.length > 1) for (const half of halvesOf(indexes)) await write(half)
     }
   }
-  let count = 0
-  for (const chunk of sender.chunks(input.rows)) count += await writeGuarded(chunk)
-  return count
+  const keys = table.uniqueKeys
+    .map((key) => key.split(','))
+    .filter((key) => key.every((name) => columnIndexOf(input, name) >= 0))
+    .map((key) => key.map((name) => table.columns.get(name) as Column))
+  for (let pending = [...input.rows.keys()]; pending.length > 0; ) {
+    const repeats = new Set<number>()
+    for (const key of keys) {
+      if (pending.length < 2) break
+      const stored = storedKeysOf({ ...input, rows: rowsAt(pending) }, key)
+      const existing = await lockExisting(sender, input, key, stored)
+      const seen = new Set<string>()
+      for (const [nth, each] of stored.entries()) {
+        // A row that repeats a key waits for the next round, whose lookup shows whether the first row was inserted.
+        if (seen.has(each.join()) && !isNewKey(input, key, pending[nth] as number)) repeats.add(pending[nth] as number)
+        seen.add(each.join())
+      }
+      pending = pending.filter((_, nth) => existing[nth] === null)
+    }
+    const firsts = pending.filter((at) => !repeats.has(at))
+    for (const { length } of sender.chunks(rowsAt(firsts))) await write(firsts.splice(0, length))
+    pending = pending.filter((at) => repeats.has(at))
+  }
+  return inserted
 }
 
-/** Upserts a single row with an UPDATE, followed by an INSERT if the UPDATE matched nothing. */
-async function updateOrInsert(
-  sender: StatementSender,
-  input: LiteralRows,
-  keyColumns: ReadonlyMap<string, Column>,
-  assignments: Assignments,
-): Promise<number> {
-  const { table, target, names, rows } = input
-  const newValueOf = (name: string): string => rows[0]?.[names.indexOf(name)] ?? 'null'
-  const changes = assignments(newValueOf)
-  const set = changes.length === 0 ? `${names[0]} = ${names[0]}` : changes.join(', ')
-  const where = [...keyColumns]
-    .map(([name, column]) => `${name} = ${keyConstant(column, asStored(column, newValueOf(name)))}`)
-    .join(' and ')
-  const [updated] = await sender.send(table, [`update ${target} set ${set} where ${where}`], `update ${target}`)
-  if (matchedRows(updated) === 0) return insert(sender, input)
-  return changes.length === 0 ? 0 : 1
+/** Returns true if a row's key can equal no other key, because it contains null or leaves its value to AUTO_INCREMENT. */
+export function isNewKey(input: LiteralRows, key: readonly Column[], at: number): boolean {
+  return key.some(({ name }) => {
+    const value = input.rows[at]?.[columnIndexOf(input, name)]
+    return value === 'null' || (value === '0' && name.toLowerCase() === input.table.autoIncrement)
+  })
 }
+
+export const halvesOf = <T>(list: readonly T[]): T[][] => [
+  list.slice(0, Math.ceil(list.length / 2)),
+  list.slice(Math.ceil(list.length / 2)),
+]

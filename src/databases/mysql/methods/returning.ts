@@ -17,14 +17,14 @@ import type { Row, SqlValue } from '../../contract.ts'
 import { assertAllReturned, notReturnedError, positionsColumn } from '../../sql/returning.ts'
 import { quoted, type TableMetadata } from '../catalog/table-metadata.ts'
 import { type Literals, lookupStatement } from './updates.ts'
-import { asStored, type Column, isLossyFloat, valueLiteral } from './columns.ts'
+import { type Column, isLossyFloat, valueLiteral } from './columns.ts'
 import { shortestFloat } from './floats.ts'
-import { noopAssignment, insert, insertHead, type StatementSender, type LiteralRows, valuesOf } from './inserts.ts'
+import { storedKeysOf } from './existing-rows.ts'
+import { insert, insertEach, insertHead, valuesOf } from './inserts.ts'
+import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
 import type { Quote } from './values.ts'
 
 export interface ReturningContext {
-  readonly name: string
-  readonly mariadb: boolean
   readonly quote: Quote
   readonly sender: StatementSender
   /** The columns to return, by the names that the caller used for them. */
@@ -41,7 +41,7 @@ export async function insertReturning(
   positions: readonly number[],
   ignoresDuplicates: boolean,
 ): Promise<Row[]> {
-  if (context.mariadb && !ignoresDuplicates) return insertOnMariadb(context, original, positions)
+  if (context.sender.mariadb && !ignoresDuplicates) return insertOnMariadb(context, original, positions)
   const { table } = original
   // If duplicates are ignored, prefer to read the inserted rows back by their AUTO_INCREMENT id. Such rows are inserted one by
   // one anyway, and the id stays valid even if a trigger changes the row's key.
@@ -53,7 +53,9 @@ export async function insertReturning(
     await insert(context.sender, input)
     return readByKey(context, input, key, positions)
   }
-  const ids = await insertEach(context.sender, input, ignoresDuplicates)
+  const ids = (await insertEach(context.sender, input, ignoresDuplicates)).map((result) =>
+    result === null ? null : BigInt((result as ResultSetHeader).insertId),
+  )
   const isNew = (_: unknown, at: number): boolean => ids[at] !== null
   const keyed =
     autoIncrement === null
@@ -70,13 +72,9 @@ export async function readByKey(
   positions: readonly number[],
 ): Promise<Row[]> {
   const { table, target } = input
-  const at = key.map((name) => columnIndexOf(input, name))
   const columns = key.map((name) => table.columns.get(name.toLowerCase()) as Column)
-  const keyedTable = { target, key: columns, names: [...key.map(quoted), positionsColumn], mariadb: context.mariadb }
-  const keys = input.rows.map((row, index) => [
-    ...at.map((columnIndex, nth) => asStored(columns[nth] as Column, row[columnIndex] as string)),
-    String(positions[index]),
-  ])
+  const keyedTable = { target, key: columns, names: [...key.map(quoted), positionsColumn], mariadb: context.sender.mariadb }
+  const keys = storedKeysOf(input, columns).map((each, index) => [...each, String(positions[index])])
   const wanted = [...selectListOf(context, `${target}.`), `headrace_given.${positionsColumn}`].join(', ')
   const found: Row[] = []
   for (const chunk of context.sender.chunks(keys))
@@ -99,27 +97,6 @@ async function insertOnMariadb(context: ReturningContext, input: LiteralRows, po
     rows.push(...readRows(context, await context.sender.send(input.table, [`${head} ${valuesOf(chunk)} returning ${wanted}`], head)))
   if (rows.length !== positions.length) throw notReturnedError(positions[rows.length] ?? 0, input.table.name)
   return rows.map((row, at) => ({ ...row, [positionsColumn]: positions[at] as number }))
-}
-
-/**
- * Inserts each row with a separate statement. Returns the AUTO_INCREMENT value of each row, or null for a row that was
- * skipped as a duplicate.
- */
-async function insertEach(sender: StatementSender, input: LiteralRows, ignoresDuplicates: boolean): Promise<(bigint | null)[]> {
-  const { table, target, names } = input
-  const head = insertHead(input)
-  const ids: (bigint | null)[] = []
-  for (const chunk of sender.chunks(input.rows)) {
-    const recordIgnored = (at: number): string =>
-      noopAssignment(`(@headrace_kept := concat(@headrace_kept, ' ${at}')) is null`, target, names[0])
-    const inserts = chunk.map(
-      (row, at) => `${head} ${valuesOf([row])}${ignoresDuplicates ? ` on duplicate key update ${recordIgnored(at)}` : ''}`,
-    )
-    const results = await sender.send(table, ["set @headrace_kept = 'kept'", ...inserts, 'select concat(@headrace_kept) as kept'], head)
-    const ignoredRows = new Set(String(rowsOf(results.at(-1))[0]?.['kept']).split(' '))
-    for (const at of chunk.keys()) ids.push(ignoredRows.has(String(at)) ? null : BigInt((results[at + 1] as ResultSetHeader).insertId))
-  }
-  return ids
 }
 
 /**
@@ -150,14 +127,14 @@ function providedUniqueKey(input: LiteralRows): readonly string[] | null {
   return keys.find((key) => key.every(isStoredExactly)) ?? (table.autoIncrement === null ? keys[0] : null) ?? null
 }
 
-async function withDefaultKey({ name, sender, quote }: ReturningContext, input: LiteralRows): Promise<LiteralRows> {
+async function withDefaultKey({ sender, quote }: ReturningContext, input: LiteralRows): Promise<LiteralRows> {
   const { table } = input
   const missing = table.primaryKey.filter((each) => columnIndexOf(input, each) < 0)
   const defaults = missing.map((each) => table.defaults.get(each))
   if (missing.length === 0 || defaults.includes(undefined))
     throw new HeadraceError(
       'sql-failed',
-      `MySQL '${name}' cannot find the new rows of '${table.name}' for 'returning': give a unique key in the rows, or let the primary key be AUTO_INCREMENT or have a default such as (uuid()).`,
+      `MySQL '${sender.name}' cannot find the new rows of '${table.name}' for 'returning': give a unique key in the rows, or let the primary key be AUTO_INCREMENT or have a default such as (uuid()).`,
     )
   const select = `select ${defaults.map((expression, at) => `${expression} as d${at}`).join(', ')}`
   const rows: Literals[] = []
@@ -171,9 +148,6 @@ async function withDefaultKey({ name, sender, quote }: ReturningContext, input: 
   }
   return { ...input, names: [...input.names, ...missing.map(quoted)], rows }
 }
-
-const columnIndexOf = ({ names }: LiteralRows, name: string): number =>
-  names.findIndex((each) => each.toLowerCase() === quoted(name.toLowerCase()))
 
 const selectListOf = ({ wanted }: ReturningContext, from: string): string[] =>
   [...wanted].map(([name, column]) => `${from}${quoted(name)}${isLossyFloat(column) ? ' + 0e0' : ''} as ${quoted(name)}`)

@@ -7,14 +7,14 @@
  * The server updates a row only once per statement, even if several input rows match it. But the result must be the
  * same as if the input rows were applied one by one. So unless all keys are certain to be distinct, the server first
  * groups the input rows by key: additions are summed, and the last assignment wins. The groups keep the order of the
- * input rows, which determines the order of the locks.
+ * input rows, which determines the order of the locks. `update-steps.ts` decides which rows may be grouped.
  */
 import { areDistinct, type Column, inColumnCollation, keyConstant, isNonstandardDatetime } from './columns.ts'
 
 /** One row as SQL literals, one per column. The key columns come first. */
 export type Literals = readonly string[]
 
-interface KeyedTable {
+export interface KeyedTable {
   /** The name of the table, quoted. */
   readonly target: string
   readonly key: readonly Column[]
@@ -24,7 +24,8 @@ interface KeyedTable {
 }
 
 export interface Change extends KeyedTable {
-  readonly mode: 'set' | 'add'
+  /** The columns that follow the key, each with whether its value is added to the stored value or replaces it. */
+  readonly changed: readonly { readonly column: Column; readonly isAdded: boolean }[]
 }
 
 /**
@@ -32,7 +33,7 @@ export interface Change extends KeyedTable {
  * `reached` column is the number of matched table rows, and its `again` column is the number of repeated matches.
  */
 export function changeStatements(change: Change, rows: readonly Literals[]): [update: string] | [update: string, count: string] {
-  const { mode, target, key, names } = change
+  const { changed, target, key, names } = change
   const keyOf = (row: Literals): Literals => row.slice(0, key.length)
   const last = new Map<string, Literals>()
   for (const row of rows) {
@@ -45,7 +46,7 @@ export function changeStatements(change: Change, rows: readonly Literals[]): [up
   if (distinct && last.size === rows.length) return [update(change, rows)]
   const keys = groupByKey(change, ['count(*) - 1 as headrace_again'], derivedTable(change, names.slice(0, key.length), rows.map(keyOf)))
   const count = `select count(*) as reached, sum(headrace_given.headrace_again) as again from (${keys}) as headrace_given straight_join ${target} on ${joinCondition(change)}`
-  if (mode === 'add') return [updateFrom(change, sumsByKey(change, rows)), count]
+  if (changed.some(({ isAdded }) => isAdded)) return [updateFrom(change, sumsByKey(change, rows)), count]
   return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastRowsByKey(change, [...last.values()])), count]
 }
 
@@ -74,9 +75,9 @@ function updateFrom(change: Change, rows: string): string {
   return `update (${rows}) as headrace_given straight_join ${change.target} on ${joinCondition(change)} set ${set}`
 }
 
-function assignments({ mode, target, key, names }: Change, value: (index: number) => string): string {
+function assignments({ changed, target, key, names }: Change, value: (index: number) => string): string {
   return names
-    .map((name, index) => `${target}.${name} = ${mode === 'add' ? `${target}.${name} + ` : ''}${value(index)}`)
+    .map((name, index) => `${target}.${name} = ${changed[index - key.length]?.isAdded ? `${target}.${name} + ` : ''}${value(index)}`)
     .slice(key.length)
     .join(', ')
 }
@@ -112,12 +113,21 @@ function groupByKey(change: Change, aggregates: readonly string[], rows: string)
   return `select ${[...keys, ...aggregates].join(', ')} from (${rows}) as each_row group by ${keys.map((_, index) => index + 1).join(', ')}`
 }
 
+/** Returns a query that sums the added columns of each key. The other columns get the values of the key's last row. */
 function sumsByKey(change: Change, rows: readonly Literals[]): string {
+  const others = change.names.slice(change.key.length)
+  const assigned = others.filter((_, index) => change.changed[index]?.isAdded === false)
   // Adding null must result in null, but SUM skips nulls, so check for them explicitly.
-  const sum = (name: string): string => `if(count(each_row.${name}) = count(*), sum(each_row.${name}), null) as ${name}`
-  const groups = groupByKey(change, change.names.slice(change.key.length).map(sum), numberedRows(change, rows))
+  const sums = others
+    .filter((name) => !assigned.includes(name))
+    .map((name) => `if(count(each_row.${name}) = count(*), sum(each_row.${name}), null) as ${name}`)
   // The LIMIT is needed because the server ignores the ORDER BY of a derived table that has no LIMIT.
-  return `${groups} order by min(headrace_place) limit ${rows.length}`
+  const limit = `limit ${rows.length}`
+  if (assigned.length === 0) return `${groupByKey(change, sums, numberedRows(change, rows))} order by min(headrace_place) ${limit}`
+  const places = ['min(headrace_place) as headrace_first', 'max(headrace_place) as headrace_last']
+  return `with given_rows as (${numberedRows(change, rows)}) select sums.*, ${assigned.map((name) => `given_rows.${name}`).join(', ')}
+    from (${groupByKey(change, [...sums, ...places], 'select * from given_rows')}) as sums
+    straight_join given_rows on headrace_place = headrace_last order by headrace_first ${limit}`
 }
 
 function lastRowsByKey(change: Change, rows: readonly Literals[]): string {

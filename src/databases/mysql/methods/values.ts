@@ -7,6 +7,7 @@
  */
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
+import { preciseIsoText } from '../../../std/precise-dates.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
 import { valueRefusedError } from '../../sql/validate-sql-input.ts'
 
@@ -54,7 +55,7 @@ export function checkText(text: string, where: string): string {
 /** Formats a date for a DATETIME column. The result is in UTC, which is the session's time zone. */
 export function dateText(date: Date, where: string): string {
   if (Number.isNaN(date.getTime())) throw valueRefusedError(date, where)
-  return date.toISOString().slice(0, -1).replace('T', ' ')
+  return preciseIsoText(date).slice(0, -1).replace('T', ' ')
 }
 
 /** The limits of the server's DECIMAL type: the total number of digits, and the number of digits after the decimal point. */

@@ -23,7 +23,7 @@
 import type { Row, SqlValue, InternalSelectOptions } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import type { InternalInsertOptions, SqlCall, TableCall } from '../../sql/database-method-calls.ts'
-import { microsecondsOf } from '../../sql/precise-dates.ts'
+import { microsecondsOf } from '../../../std/precise-dates.ts'
 import { nonKeyColumns, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { type ColumnType, definitionChecksum, type TableMetadata, type TableTypes } from '../catalog/table-metadata.ts'
 import { oneByOne, splitIntoRuns } from './repeated-keys.ts'

@@ -3,7 +3,7 @@
  * `databases/postgres/session-settings.ts`.
  *
  * Integers beyond 2^53 are returned as bigint, binary data as Uint8Array, and timestamps as a Date that keeps its
- * microseconds (`sql/precise-dates.ts`). A `timestamp` without a time zone is both written and read as UTC.
+ * microseconds (`std/precise-dates.ts`). A `timestamp` without a time zone is both written and read as UTC.
  *
  * Values of type numeric, dates without a time, JSON and all types without a parser are returned as the text that
  * PostgreSQL prints, so no information is lost.
@@ -11,7 +11,7 @@
 import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
-import { preciseIsoText, withMicroseconds } from '../../sql/precise-dates.ts'
+import { preciseIsoText, withMicroseconds } from '../../../std/precise-dates.ts'
 import { valueRefusedError } from '../../sql/validate-sql-input.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 

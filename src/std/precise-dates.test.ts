@@ -1,7 +1,6 @@
 import { deepStrictEqual } from 'node:assert'
 import { describe, expect, it } from 'vitest'
-import { copyDate, microsecondsOf, preciseIsoText, withMicroseconds } from './precise-dates.ts'
-import { keyText } from './row-key-string.ts'
+import { copyDate, instantText, microsecondsOf, preciseIsoText, withMicroseconds } from './precise-dates.ts'
 
 const read = (text: string): Date => withMicroseconds(new Date(text), text)
 
@@ -30,7 +29,7 @@ describe('a date that was read with microseconds', () => {
   })
 
   it('is another key than a date in the same millisecond', () => {
-    const texts = ['00.123456Z', '00.123457Z', '00.123Z', '00.123456Z'].map((end) => keyText([read(`2026-03-01T10:00:${end}`)]))
+    const texts = ['00.123456Z', '00.123457Z', '00.123Z', '00.123456Z'].map((end) => instantText(read(`2026-03-01T10:00:${end}`)))
     expect(texts.map((text) => texts.indexOf(text))).toEqual([0, 1, 2, 0])
   })
 })

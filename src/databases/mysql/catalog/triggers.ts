@@ -1,0 +1,21 @@
+/** Builds the SQL conditions that show whether a table has triggers, and whether the account could see them. */
+
+/** Returns an SQL condition that selects one table in a view of information_schema, given the names of the view's columns. */
+export type TableCondition = (schemaColumn: string, tableColumn: string) => string
+
+/** Returns an SQL condition that is true if the table has a trigger, or a trigger for `event` if that is given. */
+export const triggerExistsSql = (isTable: TableCondition, event?: 'UPDATE'): string =>
+  `exists (select 1 from information_schema.triggers where ${isTable('event_object_schema', 'event_object_table')}${event === undefined ? '' : ` and event_manipulation = '${event}'`})`
+
+const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
+
+/**
+ * Returns an SQL condition that is true if the account has the TRIGGER privilege, without which the server hides
+ * triggers. The query must select from `information_schema.tables t`. The condition misses a privilege that is granted
+ * through a role, because the privilege views omit such grants.
+ */
+export const seesTriggersSql = (
+  isTable: TableCondition,
+): string => `exists (select 1 from information_schema.user_privileges where ${triggerGrantedSql})
+    or exists (select 1 from information_schema.schema_privileges where ${triggerGrantedSql} and t.table_schema like table_schema)
+    or exists (select 1 from information_schema.table_privileges where ${triggerGrantedSql} and ${isTable('table_schema', 'table_name')})`

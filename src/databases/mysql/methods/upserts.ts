@@ -1,0 +1,98 @@
+/**
+ * Builds and runs the statements of `upsertMany`. An upsert is normally one INSERT … ON DUPLICATE KEY UPDATE. In these
+ * cases, it instead looks up the rows, updates those that exist, and inserts the rest:
+ *
+ * - A row conflicts on a unique key other than the upsert key. ON DUPLICATE KEY UPDATE would update the wrong row, so a
+ *   guard fails the statement.
+ * - An amount is not a valid value by itself, such as -30 for an UNSIGNED column. The server checks the row to insert
+ *   before it looks for a duplicate.
+ * - The table has a key WITHOUT OVERLAPS, or the upsert has nothing to update and must not fire an update trigger.
+ */
+import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
+import { quoted } from '../catalog/table-metadata.ts'
+import { lockExisting, storedKeysOf } from './existing-rows.ts'
+import { allowsNoopUpdate, guardAssignment, halvesOf, insert, insertIgnoringDuplicates, isGuardFailure, isNewKey } from './inserts.ts'
+import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
+import { update } from './update-steps.ts'
+import type { Change, Literals } from './updates.ts'
+
+/** The key of an upsert, and the columns that it changes in an existing row. */
+export type Upsert = Pick<Change, 'key' | 'changed'>
+
+/** The errors with which the server refuses a value: out of range, SIGNAL in a trigger, and a CHECK on MySQL and on MariaDB. */
+const refusedValueErrnos = new Set([1264, 1690, errno.signalled, 3819, 4025])
+
+/** Inserts the rows, or updates them if their key exists. Returns the number of rows that were inserted or updated. */
+export async function upsert(sender: StatementSender, input: LiteralRows, plan: Upsert): Promise<number> {
+  const { table, target } = input
+  const { key, changed } = plan
+  const hasOtherKeys = table.uniqueIndexCount > 1
+  if (changed.length === 0 && !hasOtherKeys && !table.hasOverlapKey) return insertIgnoringDuplicates(sender, input)
+  if (table.hasOverlapKey || (changed.length === 0 && !allowsNoopUpdate(table))) return updateThenInsert(sender, input, plan)
+
+  const assignments = changed.map(({ column, isAdded }) => {
+    const name = quoted(column.name)
+    return `${name} = ${isAdded ? `${target}.${name} + ` : ''}values(${name})`
+  })
+  const matchesOwnKey = key.map(({ name }) => `${target}.${quoted(name)} = values(${quoted(name)})`).join(' and ')
+  const guards = hasOtherKeys ? [guardAssignment(`(${matchesOwnKey}) is not true`, input)] : []
+  // A failed statement writes nothing, so its rows can be sent again.
+  const write = async (rows: readonly Literals[]): Promise<number> => {
+    const subset = { ...input, rows }
+    try {
+      if (changed.length === 0) return await insertIgnoringDuplicates(sender, subset, guards)
+      await insert(sender, subset, [...guards, ...assignments])
+      // Ignore the server's count of affected rows, which is 1 for an insert, and 2, 1 or 0 for an update.
+      return rows.length
+    } catch (error) {
+      if (isGuardFailure(error)) return rows.length > 1 ? bisect(rows, write) : updateThenInsert(sender, subset, plan)
+      if (refusedValueErrnos.has(errnoOf(error) ?? 0) && changed.some(({ isAdded }) => isAdded))
+        return updateThenInsert(sender, subset, plan)
+      throw error
+    }
+  }
+  let count = 0
+  for (const chunk of sender.chunks(input.rows)) count += await write(chunk)
+  return count
+}
+
+async function bisect(rows: readonly Literals[], write: (rows: readonly Literals[]) => Promise<number>): Promise<number> {
+  let count = 0
+  for (const half of halvesOf(rows)) count += await write(half)
+  return count
+}
+
+/** Updates the rows that exist, inserts the first row of each new key, and then does the same for the rows that repeat a new key. */
+async function updateThenInsert(sender: StatementSender, input: LiteralRows, plan: Upsert, isRetry = false): Promise<number> {
+  const { table, target } = input
+  const { key, changed } = plan
+  const keys = storedKeysOf(input, key)
+  const existing = await lockExisting(sender, input, key, keys)
+  const indexes = changed.map(({ column }) => columnIndexOf(input, column.name))
+  const [updates, firsts, repeats]: [Literals[], Literals[], Literals[]] = [[], [], []]
+  const seen = new Set<string | undefined>()
+  for (const [at, row] of input.rows.entries()) {
+    const found = existing[at]
+    if (found) updates.push([...found, ...indexes.map((index) => row[index] as string)])
+    else if (seen.has(keys[at]?.join()) && !isNewKey(input, key, at)) repeats.push(row)
+    else firsts.push(row)
+    seen.add(keys[at]?.join())
+  }
+  let count = 0
+  if (changed.length > 0) {
+    const names = [...key, ...changed.map(({ column }) => column)].map(({ name }) => quoted(name))
+    await update(sender, table, { ...plan, target, names, mariadb: sender.mariadb }, updates)
+    count += updates.length
+  }
+  for (const rows of sender.chunks(firsts)) {
+    count += await insert(sender, { ...input, rows }).catch((error: unknown) => {
+      // Two spellings of a new key may be the same key, and another session may have inserted a row since the lookup.
+      const isDuplicate = errnoOf(error) === errno.duplicateKey
+      if (rows.length > 1 && (isDuplicate || refusedValueErrnos.has(errnoOf(error) ?? 0)))
+        return bisect(rows, (half) => updateThenInsert(sender, { ...input, rows: half }, plan))
+      if (isDuplicate && !isRetry) return updateThenInsert(sender, { ...input, rows }, plan, true)
+      throw error
+    })
+  }
+  return repeats.length === 0 ? count : count + (await updateThenInsert(sender, { ...input, rows: repeats }, plan))
+}

@@ -1,0 +1,156 @@
+/** Tests checks, triggers and periods under the database methods on MySQL and MariaDB. */
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { onlyOn, serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { accept, table } from '../../index.ts'
+import { codeOf } from '../../testing/assertions.ts'
+import { testSeed } from '../../testing/random-seed.ts'
+import type { Database, Row } from '../contract.ts'
+import { newGid } from '../test-support/engines.ts'
+import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
+
+const missing = serverMissing('mariadb')
+const open = (schema: string) => openShop('mariadb', schema)
+const ignore = { onConflict: 'ignore' } as const
+const counting = 'create trigger counting before update on account for each row set new.version = old.version + 1'
+
+describe.skipIf(missing !== null)(`values on MariaDB${skipSuffix(missing)}`, () => {
+  valueConformance('mariadb')
+
+  it.each([
+    ['UNSIGNED', 'cents int unsigned', ''],
+    ['a range', 'cents decimal(6, 1) check (cents between 0 and 12)', ''],
+    ['a check on a generated column', 'cents int, twice int as (cents * 2) stored check (twice >= 0)', ''],
+    ['an update trigger', 'cents int unsigned', counting],
+  ])('gives one call the result of its rows one at a time, under %s', async (_, columns, trigger) => {
+    const { participant } = await open(`create table account (id varchar(9) collate utf8mb4_unicode_ci primary key, note int,
+      version int default 0, ${columns}); insert into account (id, cents) values ('a', 5), ('b', 0); ${trigger}`)
+    const calls: ((shop: Database, rows: Row[]) => Promise<number>)[] = [
+      (shop, rows) => shop.addMany('account', 'id', rows),
+      (shop, rows) => shop.updateMany('account', 'id', rows),
+      (shop, rows) => shop.upsertMany('account', 'id', rows, { add: ['cents'] }),
+      (shop, rows) => shop.insertMany('account', rows, ignore),
+    ]
+    const resultOf = async (call: (typeof calls)[number], lists: Row[][]): Promise<unknown> => {
+      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
+      try {
+        let count = 0
+        for (const rows of lists) count += await call(branch.database, rows)
+        return [count, await branch.database.sql`select * from account order by id`]
+      } catch (error) {
+        return codeOf(Promise.reject(error))
+      } finally {
+        await branch.abort()
+      }
+    }
+    const row = fc.record({ id: fc.constantFrom('a', 'a', 'ä', 'b', 'c', 'Ç'), cents: fc.integer({ min: -4, max: 6 }), note: fc.nat(9) })
+    await fc.assert(
+      fc.asyncProperty(fc.constantFrom(...calls), fc.array(row, { minLength: 2, maxLength: 7 }), async (call, given) => {
+        // The values of a row that is skipped after a lookup are not checked, so inserts get valid values.
+        const rows = given.map((each) => ({ ...each, cents: call === calls[3] ? Math.abs(each.cents) : each.cents }))
+        const oneByOne = rows.map((each) => [each])
+        expect(await resultOf(call, [rows])).toEqual(await resultOf(call, oneByOne))
+      }),
+      { seed: testSeed, numRuns: 80 },
+    )
+  })
+
+  it('updates a hot row once for amounts of one sign, and at most three times for mixed signs', async () => {
+    const { committed, rowsOf } = await open(
+      "create table account (id varchar(9) primary key, cents int unsigned check (cents <= 9000)); insert into account values ('a', 5000)",
+    )
+    await committed(async (shop) => {
+      const total = async () => (await shop.sql`show session status like 'Com_update%'`).reduce((sum, { Value }) => sum + Number(Value), 0)
+      const updatesOf = async (run: () => Promise<number>): Promise<number> => {
+        const before = await total()
+        expect(await run()).toBe(600)
+        return (await total()) - before
+      }
+      const hot = (cents: (at: number) => number) => Array.from({ length: 600 }, (_, at) => ({ id: 'a', cents: cents(at) }))
+      const [falling, mixed] = [hot(() => -1), hot((at) => [-3, 5, -2][at % 3] as number)]
+      expect(await updatesOf(() => shop.addMany('account', 'id', falling))).toBe(1)
+      expect(await updatesOf(() => shop.upsertMany('account', 'id', falling, { add: ['cents'] }))).toBe(1)
+      expect(await updatesOf(() => shop.addMany('account', 'id', mixed))).toBe(3)
+    })
+    expect(await rowsOf('select cents from account')).toEqual([[3800]])
+  })
+
+  it('notices an update trigger that is created after the table was first used', async () => {
+    const { committed, runExternal, rowsOf } = await open(
+      'create table account (id varchar(9) primary key, cents int, version int default 0)',
+    )
+    const insert = () => committed((shop) => shop.insertMany('account', amounts(['a', 1]), ignore))
+    expect(await insert()).toBe(1)
+    await runExternal(counting)
+    expect([await codeOf(insert()), await insert()]).toEqual(['sql-conflict', 0])
+    expect(await rowsOf('select version from account')).toEqual([[0]])
+  })
+
+  it('locks an ignored duplicate exclusively, and does not ignore a duplicate that a trigger causes', async () => {
+    const { committed, refusal, runExternal } = await open(`create table account (id varchar(9) primary key, cents int, version int);
+      create table once (cents int primary key); ${counting};
+      create trigger once after insert on account for each row insert into once values (new.cents); insert into account values ('a', 1, 0)`)
+    await committed(async (shop) => {
+      expect(await shop.insertMany('account', amounts(['a', 2]), ignore)).toBe(0)
+      await runExternal('set innodb_lock_wait_timeout = 1')
+      await expect(runExternal('insert ignore into account values ("a", 3, 0)')).rejects.toThrow(/lock wait/i)
+    })
+    expect(await refusal((shop) => shop.insertMany('account', amounts(['b', 1]), ignore))).toContain('Duplicate')
+  })
+
+  it('returns the ids of the new rows among duplicates that only the server recognises', async () => {
+    const { committed } = await open(`create table account (n int auto_increment primary key, id varchar(9), version int, unique (id(1)));
+      ${counting}`)
+    const rows = ['a1', 'b1', 'a2', 'c1', 'b2'].map((id) => ({ id }))
+    const returned = await committed((shop) => shop.insertMany('account', rows, { ...ignore, returning: ['id'] }))
+    expect(returned).toEqual([rows[0], rows[1], null, rows[3], null])
+  })
+
+  describe.skipIf(onlyOn('MariaDB'))(`a table with a period${onlyOn('MariaDB')}`, () => {
+    const versioned = `create table price (id int primary key, cents int, since timestamp(6) generated always as row start,
+      till timestamp(6) generated always as row end, period for system_time (since, till)) with system versioning;
+      insert into price (id, cents) values (1, 10)`
+    const dated = `create table price (id int, cents int, since date, till date, period for valid (since, till),
+      primary key (id, valid without overlaps)); insert into price values (1, 10, '2026-01-01', '2026-02-01')`
+
+    describe.each([
+      ['system time', versioned, ['id']],
+      ['application time', dated, ['id', 'since']],
+    ])('of %s', (_, schema, key) => {
+      it('accepts a row that was read in every database method', async () => {
+        const { committed, rowsOf } = await open(schema)
+        await committed(async (shop) => {
+          const [row] = await shop.selectIn('price', 'id', [1])
+          const rows = (...ids: number[]) => ids.map((id) => ({ ...row, id, cents: 5 }))
+          expect(await shop.updateMany('price', key, rows(1, 2))).toBe(1)
+          expect(await shop.insertMany('price', rows(1, 2, 2), ignore)).toBe(1)
+          expect(await shop.insertMany('price', rows(2, 3), { ...ignore, returning: ['id'] })).toEqual([null, { id: 3 }])
+          const returned = await shop.upsertMany('price', key, rows(1, 4, 4), { add: ['cents'], returning: ['cents'] })
+          expect(returned.map(({ cents }) => cents)).toEqual([10, 10, 10])
+          expect(await shop.deleteIn('price', 'id', [2, 9])).toBe(1)
+        })
+        expect((await rowsOf('select id, cents from price order by id')).flat()).toEqual([1, 10, 3, 5, 4, 10])
+      })
+
+      it('works in commands with tables', async () => {
+        const { handle } = await openDatabase('mariadb', schema)
+        const shop = await startSteps({ price: table(handle, 'price').key(...(key as [string])) })
+        const raise: Step = async ({ price }) => {
+          const [row] = await price.find({ id: 1 })
+          price.upsert({ ...row, cents: row.cents + 1 })
+          return accept(row.cents)
+        }
+        expect([...(await shop.batch(raise, raise)), ...(await shop.alone(raise, raise))]).toEqual([10, 11, 12, 13])
+      })
+    })
+
+    it('treats an overlap as a duplicate', async () => {
+      const { committed, refusal } = await open(dated)
+      const rows = ['2026-01-15', '2026-02-01'].map((since) => ({ id: 1, cents: 1, since, till: '2026-03-01' }))
+      expect(await refusal((shop) => shop.upsertMany('price', ['id', 'since'], rows))).toContain('Duplicate')
+      expect(await committed((shop) => shop.insertMany('price', rows, ignore))).toBe(1)
+    })
+  })
+})
