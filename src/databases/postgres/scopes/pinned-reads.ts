@@ -9,7 +9,7 @@ import type { Row } from '../../contract.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
 import type { TableMetadataCache } from '../catalog/table-metadata.ts'
 import type { Connections } from '../connections.ts'
-import type { Statement } from '../methods/database-methods.ts'
+import type { Statement } from '../methods/statement.ts'
 import { uncachedPart } from '../system-tables/statements.ts'
 import { catalogFor, type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 
