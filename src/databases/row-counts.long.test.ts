@@ -1,6 +1,5 @@
 /** Tests on every engine that the database methods count correctly if the table reacts to each update of a row. */
 import { describe, expect, it } from 'vitest'
-import { skipSuffix } from '../../test/crash/disk.ts'
 import type { Engine } from '../../test/support/tables.ts'
 import { mysqld, serverMissing } from '../dev-servers/test-support/servers.ts'
 import type { Database } from './contract.ts'
@@ -37,7 +36,7 @@ const fans = (...names: string[]) => names.map((fan) => ({ fan, n: 1 }))
 const like = (shop: Database, ...names: string[]) => shop.insertMany('liked', fans(...names), { onConflict: 'ignore' })
 
 for (const { engine, kind, schema, updates, missing } of cases) {
-  describe.skipIf(missing !== null)(`${engine}: a table with ${kind}${skipSuffix(missing)}`, () => {
+  describe.skipIf(missing !== null)(`${engine}: a table with ${kind}${missing === null ? '' : ` (skipped: ${missing})`}`, () => {
     it('counts an ignored duplicate as 0, and does not update its row', async () => {
       const { committed, refusal, rowsOf } = await openShop(engine, schema)
       await committed(async (shop) => {

@@ -30,7 +30,10 @@ export interface CoreConnection extends NodeJS.EventEmitter {
   readonly stream: { destroy(error: Error): void }
   /** Returns undefined if the connection is closed. */
   query(options: QueryOptions, done: (error: Error | null, results: unknown, fields: unknown) => void): NodeJS.EventEmitter | undefined
-  execute(options: QueryOptions, done: (error: (Error & { readonly fatal?: boolean }) | null, result: unknown) => void): void
+  execute(
+    options: QueryOptions,
+    done: (error: (Error & { readonly fatal?: boolean }) | null, result: unknown) => void,
+  ): NodeJS.EventEmitter | undefined
   unprepare(options: QueryOptions): void
   destroy(): void
 }

@@ -126,11 +126,15 @@ export function query(connection: CoreConnection, sql: string, onFields = readDo
   }).then(([results, fields]) => resultsOf(results, fields))
 }
 
+function renameRepeatedFields(fields: FieldPacket[] = []): void {
+  const names = distinctNames(fields.map(({ name }) => name))
+  for (const [index, field] of fields.entries()) field.name = names[index] as string
+}
+
 /** Like `query`, but a row contains every column, even if several columns have the same name. */
 export function queryAllColumns(connection: CoreConnection, sql: string): Promise<Result[]> {
-  return query(connection, sql, (fields = []) => {
-    const names = distinctNames(fields.map(({ name }) => name))
-    for (const [index, field] of fields.entries()) field.name = names[index] as string
+  return query(connection, sql, (fields) => {
+    renameRepeatedFields(fields)
     readDoublesAsText(fields)
   })
 }
@@ -143,12 +147,13 @@ export function queryAllColumns(connection: CoreConnection, sql: string): Promis
 export function execute(connection: CoreConnection, sql: string): Promise<Result[]> {
   const options = optionsOf(connection, sql)
   return new Promise((resolve, reject) => {
-    connection.execute(options, (error, result) => {
+    const command = connection.execute(options, (error, result) => {
       if (error === null) resolve([result as Result])
       else reject(error)
       // Close the prepared statement. Its text contains the values, so it will not be reused.
       if (error?.fatal !== true) connection.unprepare(options)
     })
+    command?.on('fields', renameRepeatedFields)
   })
 }
 

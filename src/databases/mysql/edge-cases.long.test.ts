@@ -623,7 +623,7 @@ describe.skipIf(missing !== null)(`the pitfalls of MariaDB${missing === null ? '
     expect(await thenAbort(branch, reads())).toEqual([
       [{ f: 16777215 }, { f: 1234567.5 }, { f: 0.1 }, { f: null }],
       [{ g: 16777215, cents: 0.1, note: 'why?' }],
-      [{ f: 'why?' }],
+      [{ 'f:1': 16777215, 'f': 'why?' }],
     ])
   })
 

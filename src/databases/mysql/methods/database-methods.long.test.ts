@@ -357,11 +357,13 @@ for (const pool of ['its own pool', 'a pool of the user'] as const) {
       ).toEqual([{ id: 1 }])
     })
 
-    it("read a FLOAT with its column's decimal places, and return the last of two columns with the same name", async () => {
+    it("read a FLOAT with its column's decimal places, and return both of two columns with the same name", async () => {
       await within((database) => database.insertMany('odd', [{ id: 1, lng: -122.085823 }]))
       for (const options of [{}, { columns: ['LNG'] }])
         expect.soft(Object.values((await one.reader.selectIn('odd', 'id', [1], options))[0] ?? {})).toContain(-122.085823)
-      expect(await one.reader.sql`select 1e0 as v, 'high' as v, 'low' as w, 2e0 as w`).toEqual([{ v: 'high', w: 2 }])
+      expect(await one.reader.sql`select 1e0 as v, 'high' as v, 'low' as w, 2e0 as w`).toEqual([
+        { 'v:1': 1, 'v': 'high', 'w:1': 'low', 'w': 2 },
+      ])
     })
 
     it('add numerically to digits that are stored in a binary column', async () => {
