@@ -33,8 +33,6 @@ export interface ValueType {
      */
     sum(a: NonNull, b: NonNull): NonNull
   }
-  /** True if a value that was read may be less precise than the stored one, as with a Date and microseconds. */
-  readonly losesPrecision?: boolean
 }
 
 export interface ColumnSchema {

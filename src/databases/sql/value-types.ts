@@ -92,7 +92,7 @@ export function timestamp(places: number, msMax = timestampMsMax): ValueType {
   const stepMicroseconds = 10 ** (6 - places)
   const fits = (date: Date): boolean => date.getTime() % stepMs === 0 && microsecondsOf(date) % stepMicroseconds === 0
   const { store } = passThroughType((value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && fits(value))
-  return { store, fold: (stored) => instantText(stored as Date), losesPrecision: places > 3 }
+  return { store, fold: (stored) => instantText(stored as Date) }
 }
 
 export const uuid: ValueType = {

@@ -43,8 +43,7 @@ export const reservationOf = (position: number, nth: number): string => `${posit
 
 export function findLookup(table: BoundTable, where: Row): Lookup {
   const columns = Object.keys(where)
-  const isComparable = [...columns, ...table.key].every((name) => table.schema.columns.get(name)?.type.losesPrecision !== true)
-  return { kind: 'find', table, where, columns, id: isComparable ? idOf(table, columns, where) : null }
+  return { kind: 'find', table, where, columns, id: idOf(table, columns, where) }
 }
 
 /**
