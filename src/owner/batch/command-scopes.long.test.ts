@@ -7,7 +7,7 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing, startPgbouncer } from '../../dev-servers/test-support/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
@@ -228,6 +228,18 @@ describe.skipIf(noPostgres !== null).each([false, true])(`on PostgreSQL, home is
       expect(await Promise.all(tenants.map(() => read(state)))).toEqual(tenants.map(() => before))
     })
   })
+})
+
+const noPooler = noPostgres ?? serverMissing('pgbouncer')
+it.skipIf(noPooler !== null)(`leaves no setting in the session of a pooler${skipSuffix(noPooler)}`, { timeout: 60_000 }, async () => {
+  const url = await newDatabase('postgres')
+  await migrated(postgres('shop', { url }))
+  const pooler = await startPgbouncer({ postgresUrl: url, sessionsMax: 1 })
+  afterTest(() => pooler.stop())
+  const { batch, read } = await openShop(postgres('shop', { url: pooler.url }))
+  const [set, get] = ["select set_config('app.tenant', 'ann', false)", "select current_setting('app.tenant')"]
+  expect(await batch('run', [set, get], [get], [set, get])).toEqual(['ann', '', 'ann'])
+  expect([await read(get), await read(set, get), await read(get)]).toEqual(['', 'ann', ''])
 })
 
 const noMariadb = serverMissing('mariadb')
