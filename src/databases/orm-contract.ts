@@ -41,7 +41,7 @@ export interface OrmOptions<Engine extends OrmEngine = OrmEngine> {
   receive(result: OrmResults[Engine]): void
   /** Receives the error of `mysql2`. Headrace's own error omits it as a cause, because it contains the statement's values. */
   receiveError(error: Error): void
-  /** The options with which `mysql2` reads the result, such as `rowsAsArray`. */
+  /** The options with which `mysql2` reads the result, such as `rowsAsArray`. On SQLite, `readBigInts` makes every integer a bigint. */
   readonly readOptions?: Readonly<Record<string, unknown>> | undefined
   /** Set for a statement that sets, releases or rolls back to a savepoint of the ORM. Only such statements may do that. */
   readonly savepoint?: 'set' | 'release' | 'rollback' | undefined

@@ -13,8 +13,13 @@ const constraints = new Map<unknown, string>([
   [2067, 'UNIQUE'],
 ])
 
-export async function querySqlite(session: OrmSession, sql: string, params: readonly unknown[]): Promise<SqliteOrmResult> {
-  const result = await session.query<'sqlite'>(sql, params).catch((error: unknown) => {
+export async function querySqlite(
+  session: OrmSession,
+  sql: string,
+  params: readonly unknown[],
+  options?: { readonly readBigInts: boolean },
+): Promise<SqliteOrmResult> {
+  const result = await session.query<'sqlite'>(sql, params, options).catch((error: unknown) => {
     const constraint = constraints.get(fieldOf(error, 'sqliteExtendedCode'))
     throw constraint === undefined ? error : Object.assign(error as Error, { code: `SQLITE_CONSTRAINT_${constraint}` })
   })

@@ -34,6 +34,7 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   // The ORM entry points load the driver of an engine only at the first statement.
   drizzle: { parts: [], packages: ['drizzle-orm'] },
   kysely: { parts: [], packages: ['kysely'] },
+  prisma: { parts: [], packages: [] },
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // The testing entry point runs a whole app, so it may load every part.
   testing: { parts, packages: [] },

@@ -169,6 +169,7 @@ export class DatabaseMethods {
         values.map((value, index) =>
           isLargeInteger(value) && this.#operandsOf(statement, parts)[index] ? value : toParameter(value, `parameter ${index + 1}`),
         ),
+        call.orm?.readOptions?.['readBigInts'] === true,
       ),
     )
   }
