@@ -67,7 +67,8 @@ test('a project that emits declarations can export the result of every function,
   cpSync(path.join(root, 'package.json'), path.join(installed, 'package.json'))
   // Link the dependencies inside the installed package, so that the project cannot import them directly. pnpm uses the same layout.
   symlinkSync(path.join(root, 'node_modules'), path.join(installed, 'node_modules'))
-  symlinkSync(path.join(root, 'node_modules/zod'), path.join(project, 'node_modules/zod'))
+  for (const own of ['zod', 'drizzle-orm', 'kysely'])
+    symlinkSync(path.join(root, 'node_modules', own), path.join(project, 'node_modules', own))
   const lines = [...found.values].flatMap(([entry, values]) => {
     const as = entry.replaceAll('/', '_')
     return [`import * as ${as} from '${entry}'`, ...values.map((name) => `export const ${as}_${name} = returnedBy(${as}.${name})`)]

@@ -24,6 +24,9 @@ const interruptGraceMs = 1_000
  */
 const reservedPacketBytes = 512
 
+/** The time zone of Headrace's sessions. */
+export const utcZone = '+00:00'
+
 export interface RunOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
@@ -31,6 +34,8 @@ export interface RunOptions {
   readonly shape?: string
   /** True if the statement reads or writes Headrace's own tables. */
   readonly own?: boolean
+  /** If true, the statement runs in the session's original time zone, and not in UTC. */
+  readonly inOriginalZone?: boolean
   /** The function that sends the text and reads the result. Default: `query` in `results.ts`. */
   readonly send?: typeof execute
   /**
@@ -50,6 +55,10 @@ export interface ConnectionState {
   branchIdleS: number | null
   /** The session's original SQL mode, which determines how the app's statements are meant to be interpreted. */
   sqlMode: ReadonlySet<string>
+  /** The session's time zone before Headrace changed it. */
+  originalZone: string
+  /** The session's current time zone. Null while it is unknown. */
+  zone: string | null
   /** The session's `max_allowed_packet`. The server sets this limit at login, and it cannot change afterwards. */
   packetBytesMax: number
   /** True if the session has `sql_safe_updates` on. */
@@ -153,6 +162,8 @@ export class Connection {
     const { pendingXaStart } = this
     this.pendingXaStart = null
     try {
+      const zone = options.inOriginalZone === true ? this.state.originalZone : utcZone
+      if (zone !== this.state.zone) await this.#changeZone(zone, options, context)
       if (this.#unconfirmedXaStart !== null) await this.#confirmXaStart(this.#unconfirmedXaStart, options, context)
       if (pendingXaStart === null) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
       return (await this.#runWithTimeout(text === '' ? pendingXaStart : `${pendingXaStart}; ${text}`, options, context)).slice(1)
@@ -166,6 +177,13 @@ export class Connection {
       this.#tainted = true
       throw transientReadOnlyError(mysqlError(error, context))
     }
+  }
+
+  async #changeZone(zone: string, { send: _, ...options }: RunOptions, context: ErrorContext): Promise<void> {
+    this.state.zone = null
+    await this.#runWithTimeout(`set session time_zone = ${this.client.escape(zone)}`, options, context)
+    this.state.zone = zone
+    options.checkOpen?.()
   }
 
   /** Checks whether the server accepts writes. If the server is read-only, the connection will not return to its pool. */

@@ -18,7 +18,7 @@ import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, mysqlError } from './errors.ts'
 import { refuseLookalike } from './lookalikes.ts'
 import { rowsOf } from './results.ts'
-import { type ConnectionState, Connection, type ConnectionHost } from './connection.ts'
+import { type ConnectionState, Connection, type ConnectionHost, utcZone } from './connection.ts'
 
 /**
  * The minimum idle timeout of a session on the server, in seconds. The timeout limits how long a connection that was
@@ -57,13 +57,16 @@ const syntaxModes = [
 export const inUtf8mb4 = `session character_set_client = utf8mb4, session character_set_results = utf8mb4,
   session collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')`
 
+const originalSettingsSql = `select @@sql_mode as modes, @@max_allowed_packet as packet, @@sql_safe_updates as safe,
+  @@time_zone as zone, @@system_time_zone as systemZone`
+
 function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string {
   // `mysql2` always enables IGNORE_SPACE, which turns function names into reserved words. Keep that mode only if the server is in
   // ANSI mode.
   const preservedModes = [...syntaxModes.filter((mode) => sqlMode.has(mode)), ...(sqlMode.has('ANSI') ? ['IGNORE_SPACE'] : [])]
   const settings = {
     sql_mode: `'${['STRICT_TRANS_TABLES', 'ERROR_FOR_DIVISION_BY_ZERO', 'NO_ENGINE_SUBSTITUTION', ...preservedModes].join()}'`,
-    time_zone: "'+00:00'",
+    time_zone: `'${utcZone}'`,
     wait_timeout: idleS,
     lock_wait_timeout: schemaWaitS,
     autocommit: 1,
@@ -263,6 +266,8 @@ export class MysqlSessions implements ConnectionHost {
       idleS: null,
       branchIdleS: null,
       sqlMode: new Set(),
+      originalZone: utcZone,
+      zone: utcZone,
       packetBytesMax: Number.POSITIVE_INFINITY,
       safeUpdates: false,
       readOnly: false,
@@ -298,8 +303,10 @@ export class MysqlSessions implements ConnectionHost {
           return null
         },
       )
-      const [settings] = rowsOf((await run('select @@sql_mode as modes, @@max_allowed_packet as packet, @@sql_safe_updates as safe'))[0])
+      const [settings] = rowsOf((await run(originalSettingsSql))[0])
       state.sqlMode = new Set(String(settings?.['modes']).split(','))
+      const zone = String(settings?.['zone'] ?? 'UTC')
+      state.originalZone = (zone === 'SYSTEM' ? settings?.['systemZone'] : zone) === 'UTC' ? utcZone : zone
       state.packetBytesMax = Number(settings?.['packet'] ?? 1024 ** 2)
       state.safeUpdates = Number(settings?.['safe']) === 1
     }

@@ -19,6 +19,7 @@ import { isConnectionLost, type QueryPhase, isStalePlan, isRefusedAsReadOnly, po
 import { transientReadOnlyError, readOnlyCheckIntervalMs } from '../read-only-server.ts'
 import { requestCancel } from './cancel.ts'
 import { type Lookalike, withLookalikeNote } from './lookalikes.ts'
+import { isUtc, sendInZone } from './original-zone.ts'
 import {
   failedStatements,
   pipelineQueryClassOf,
@@ -209,9 +210,12 @@ export class PostgresConnection {
    * the first statement that fails.
    */
   async sendPipeline(parts: readonly PipelineStatement[], phase: QueryPhase, deadlineMs: number): Promise<Result[]> {
+    const { zone } = this.serverInfo
+    const inZone = parts.findIndex(({ inOriginalZone }) => inOriginalZone)
+    if (inZone >= 0 && !isUtc(zone)) return sendInZone(zone, parts, inZone, (all) => this.sendPipeline(all, phase, deadlineMs))
     const { client } = this
     const PipelineQuery = pipelineQueryClassOf(client)
-    const statement = parts.at(parts.at(-1)?.isAuxiliary ? -2 : -1)?.text ?? ''
+    const statement = parts.findLast(({ isAuxiliary }) => isAuxiliary === undefined)?.text ?? ''
     const send = (): Promise<Result[]> =>
       PipelineQuery === null
         ? this.#sendOneByOne(parts)

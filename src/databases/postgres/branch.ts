@@ -524,7 +524,7 @@ export class PostgresBranch implements Branch {
       if (table !== undefined && this.#scope.needsReset) await this.#sendMessage(this.#scope.takeEnding(), 'statement')
       const statement = await buildStatement()
       this.#assertCanSend('a statement')
-      const { text, values, rows, earlierValues } = statement
+      const { text, values, rows, earlierValues, inOriginalZone } = statement
       // Only raw SQL needs the check for a prepared statement whose parameter types are outdated. A statement that Headrace
       // builds for a database method verifies its column types itself.
       const locks = table === undefined && values.length > 0 ? this.#lockToken : undefined
@@ -542,7 +542,7 @@ export class PostgresBranch implements Branch {
         ...ending,
         ...first.map(cachedPart),
         ...(around?.before ?? []),
-        { text, values, cacheable, rows, locks },
+        { text, values, cacheable, rows, locks, inOriginalZone },
       ]
       const all =
         earlierValues === undefined

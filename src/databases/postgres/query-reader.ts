@@ -58,8 +58,8 @@ export function postgresReader({ name, connections, catalog, methods, statementT
 
   /** Runs one read. Returns null if the server has become read-only, in which case the caller must retry on another connection. */
   async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
-    const { text, values, rows, read } = await statementOf(call, catalog, connection)
-    const results = await connection.read([{ text, values, cacheable: false, rows }], 'read', deadlineMs)
+    const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalog, connection)
+    const results = await connection.read([{ text, values, cacheable: false, rows, inOriginalZone }], 'read', deadlineMs)
     return results === null ? null : read(results[0] ?? noResult)
   }
 

@@ -6,6 +6,7 @@
  * Settings that only affect how the app's own SQL is interpreted are left unchanged: the order of day and month, and
  * `standard_conforming_strings`. None of Headrace's statements depends on those settings.
  */
+import { isUtc } from '../../connections/postgres/original-zone.ts'
 
 export const settings = Object.entries({
   // A `timestamp` without a time zone is read as UTC, so `now()` must also write UTC. In other time zones, a local time can be ambiguous.
@@ -31,8 +32,7 @@ export const transactionSettings: readonly string[] = settings.map(([name, value
 export const setUtcSql = "set local timezone = 'UTC'"
 
 /** Returns the statement that restores the session's original time zone, or null if that time zone is UTC. */
-export const restoreZoneSql = (zone: string): string | null =>
-  /^(?:Etc\/)?UTC$/.test(zone) ? null : `set local timezone = '${zone.replaceAll("'", "''")}'`
+export const restoreZoneSql = (zone: string): string | null => (isUtc(zone) ? null : `set local timezone = '${zone.replaceAll("'", "''")}'`)
 
 /**
  * Applies `transactionSettings` in a single statement, which is cheaper. This statement is a SELECT, so it takes the

@@ -21,14 +21,14 @@ export const ormEngines = (['sqlite', 'postgres', 'mysql'] as const).map((engine
 })
 
 /** Creates a database with the given tables, and returns its URL or the path of its file. */
-async function createDatabase(engine: OrmEngine, schema: string, file: string): Promise<string> {
+async function createDatabase(engine: OrmEngine, schema: string, file: string, newUrl?: () => Promise<string>): Promise<string> {
   if (engine === 'sqlite') {
     const database = new Libsql(file)
     database.exec(schema)
     database.close()
     return file
   }
-  const url = await newDatabase(engine === 'mysql' ? 'mariadb' : engine)
+  const url = await (newUrl?.() ?? newDatabase(engine === 'mysql' ? 'mariadb' : engine))
   const client = engine === 'mysql' ? await mysql2.createConnection({ uri: url, multipleStatements: true }) : new pg.Client(url)
   if (client instanceof pg.Client) await client.connect()
   await (client as pg.Client).query(schema)
@@ -38,10 +38,16 @@ async function createDatabase(engine: OrmEngine, schema: string, file: string): 
 
 let apps = 0
 
-export async function startShop(engine: OrmEngine, schema: string, constraints: Readonly<Record<string, string>> = {}) {
+/** `newUrl` creates an empty database. By default, that database is on the server that all tests share. */
+export async function startShop(
+  engine: OrmEngine,
+  schema: string,
+  constraints: Readonly<Record<string, string>> = {},
+  newUrl?: () => Promise<string>,
+) {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-orm-'))
-  const twin = await createDatabase(engine, schema, join(folder, 'twin.sqlite'))
-  const url = engine === 'sqlite' ? '' : await createDatabase(engine, schema, '')
+  const twin = await createDatabase(engine, schema, join(folder, 'twin.sqlite'), newUrl)
+  const url = engine === 'sqlite' ? '' : await createDatabase(engine, schema, '', newUrl)
   const handle = engine === 'sqlite' ? sqlite('shop', { schema: [schema] }) : { postgres, mysql }[engine]('shop', { url })
   if (engine !== 'sqlite') {
     const participant = await handle.connect()

@@ -23,7 +23,9 @@ const setRefusedError = (database: string): HeadraceError =>
     `SET is not allowed inside a command or a query of '${database}'. To change a setting until the handler returns, use SET LOCAL or set_config().`,
   )
 
-type RawStatement = Pick<PipelineStatement, 'text' | 'values' | 'rows'> & { read(result: Omit<Result, 'command'>): Row[] }
+type RawStatement = Pick<PipelineStatement, 'text' | 'values' | 'rows' | 'inOriginalZone'> & {
+  read(result: Omit<Result, 'command'>): Row[]
+}
 
 export function rawStatement(call: SqlCall, database: string): RawStatement {
   const orm = call.orm === undefined ? undefined : ormOptionsFor('postgres', call.orm, database)
@@ -34,6 +36,7 @@ export function rawStatement(call: SqlCall, database: string): RawStatement {
       return isList(value) ? arrayOf(value, where) : toParameter(value, where)
     }),
     rows: 'text',
+    inOriginalZone: orm !== undefined && orm.savepoint === undefined,
     read(result) {
       const textResult = result as unknown as PostgresOrmResult
       if (orm === undefined) return parseRows(textResult)

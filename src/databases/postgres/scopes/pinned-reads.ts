@@ -68,8 +68,8 @@ export class PinnedReads {
     const connection = this.#connection ?? (await connections.acquire())
     this.#connection = connection
     try {
-      const { text, values, rows, read } = await statementOf(call, catalog, connection)
-      const parts = [{ text, values, cacheable: false, rows }, nameResolutionQuery]
+      const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalog, connection)
+      const parts = [{ text, values, cacheable: false, rows, inOriginalZone }, nameResolutionQuery]
       const results = await (isFirst ? this.#sendFirst(connection, parts) : this.#sendLater(connection, parts))
       if (results !== null) {
         this.#resolution = nameResolutionOf(results.at(-1) ?? noResult)
