@@ -97,6 +97,11 @@ describe('decorators', () => {
     )
   })
 
+  test('run as legacy decorators with a warning, if there is no tsconfig.json', async () => {
+    const { stdout, stderr } = await headrace(['run', 'main.ts'], { cwd: writeProject({ 'main.ts': method }) })
+    expect([stdout, stderr]).toEqual([expect.stringContaining('buy'), expect.stringContaining('They run as legacy decorators')])
+  })
+
   test.each<[string, ProjectFiles, string]>([
     ['on a field, without a compiler', { ...config(legacy), ...entity }, 'need the TypeScript compiler'],
     [
@@ -104,8 +109,8 @@ describe('decorators', () => {
       { ...config({}), 'main.ts': 'class A { @((m) => m) a() {} }' },
       'need the TypeScript compiler',
     ],
-    ['without a tsconfig.json', { 'main.ts': method }, 'no tsconfig.json says which kind'],
-    ['with an incomplete tsconfig.json', { 'tsconfig.json': { extends: '@team/config' }, 'main.ts': method }, "extends '@team/config'"],
+    ['on a field, without a tsconfig.json', entity, 'there is no tsconfig.json'],
+    ['on a field, with an incomplete tsconfig.json', { 'tsconfig.json': { extends: '@team/config' }, ...entity }, "extends '@team/config'"],
   ])('%s stop the start', async (_case, files, message) => {
     const ended = await headrace(['start', 'main.ts', '--json'], { cwd: writeProject(files) })
     expect(onlyDocument(ended)).toMatchObject({ error: { code: 'file-failed', message: expect.stringContaining(message) as string } })

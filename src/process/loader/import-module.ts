@@ -73,24 +73,27 @@ function compile(file: TransformOptions, stripper: Jiti, decorators: DecoratorCo
     isFailure(undecorated) && (undecorated.includes(decoratorFound) || /(?:^|\bexport|\bdefault|\{)\s*@[\w$(]/m.test(source))
   if (!hasDecorators) return undecorated
 
-  if (config === null)
-    throw new CompileError(
-      `${filename} has decorators, but no tsconfig.json says which kind. Add the project's tsconfig.json. For legacy decorators, it must set experimentalDecorators.`,
-    )
-  const compiled = config.problem === null ? decorators.compile(filename, source, config) : null
+  const compiled = config?.problem === null ? decorators.compile(filename, source, config) : null
   if (compiled !== null) return fromJavaScript(compiled)
 
   // Without a compiler, jiti can still apply legacy decorators to classes, methods and parameters. The added line gives
   // this result its own cache key, so that the next start looks for a compiler again.
-  if (config.options.experimentalDecorators === true) {
+  const unreadable = config === null ? 'there is no tsconfig.json' : config.problem
+  const isLegacy = config?.options.experimentalDecorators === true
+  const unknownKind = `${filename} has decorators, whose meaning depends on tsconfig.json, but ${unreadable}.`
+  if (isLegacy || unreadable !== null) {
     const plugins = [refuseDecorators((decorated) => decorated.endsWith('Property'))]
     const legacy = stripper.transform({ ...file, source: `${source}\n// legacy decorators`, babel: { plugins } })
-    if (!isFailure(legacy)) return legacy
+    if (!isFailure(legacy)) {
+      // Earlier releases needed no tsconfig.json, so a deployment without that file must still start.
+      if (!isLegacy) process.emitWarning(`${unknownKind} They run as legacy decorators, which is wrong for standard decorators.`)
+      return legacy
+    }
   }
   throw new CompileError(
-    config.problem === null
+    unreadable === null
       ? `${filename} has decorators, which need the TypeScript compiler: npm install @typescript/typescript6. The package typescript also works, up to version 6.`
-      : `${filename} has decorators, whose meaning depends on tsconfig.json, but ${config.problem}. Correct or install that file.`,
+      : `${unknownKind} Correct or install that file.`,
   )
 }
 
