@@ -139,6 +139,10 @@ describe('a large statement', { timeout: timeoutMs }, () => {
       await participant?.migrate()
       const branch = await participant?.begin({ gid: newGid(), statementTimeoutMs: timeoutMs })
       const rows = Array.from({ length: 130_000 }, (_, index) => ({ id: index >> 1, n: 1 }))
-      expect(await branch?.database.upsertMany('score', 'id', rows, { add: ['n'] }).finally(() => branch.abort())).toBe(rows.length)
+      try {
+        expect(await branch?.database.upsertMany('score', 'id', rows, { add: ['n'] })).toBe(rows.length)
+      } finally {
+        await branch?.abort()
+      }
     })
 })

@@ -131,7 +131,8 @@ describe.each<Engine>(['sqlite', 'postgres', 'mariadb'])('on %s', (engine) => {
           const headraceSchema = `7 Straße-${newGid()}`
           const handle = (engine === 'postgres' ? postgres : mysql)('shop', { url, headraceSchema, schema: schemaOf(cases[0]) })
           const participant = await handle.connect()
-          await participant.migrate().finally(() => participant.close())
+          await participant.migrate()
+          await participant.close()
           const app = await startSteps({ post: table(handle, cases[0][0]).key('2fa') })
           expect(await app.batch(({ post }) => void post.insert({ '2fa': 1 }))).toEqual([null])
         })
@@ -141,7 +142,8 @@ describe.each<Engine>(['sqlite', 'postgres', 'mariadb'])('on %s', (engine) => {
           const url = await newDatabase(engine)
           const client = new pg.Client(url)
           await client.connect()
-          await client.query('create schema "7 Straße--a"').finally(() => client.end())
+          await client.query('create schema "7 Straße--a"')
+          await client.end()
           const options = { url, timeoutMs, [option]: '7 Straße--a' }
           const locks = postgresLocks(options)
           onTestFinished(() => locks.close())

@@ -109,7 +109,13 @@ class RunningTestApp extends HeadraceApp implements TestApp {
   }
 
   override stop(): Promise<void> {
-    return this.#lifetime.close(() => super.stop().finally(() => this.#databases.drop()))
+    return this.#lifetime.close(async () => {
+      try {
+        await super.stop()
+      } finally {
+        await this.#databases.drop()
+      }
+    })
   }
 }
 

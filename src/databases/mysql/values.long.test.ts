@@ -40,7 +40,7 @@ describe.skipIf(missing !== null)(`values on MariaDB${skipSuffix(missing)}`, () 
         for (const rows of lists) count += await call(branch.database, rows)
         return [count, await branch.database.sql`select * from account order by id`]
       } catch (error) {
-        return codeOf(Promise.reject(error))
+        return await codeOf(Promise.reject(error))
       } finally {
         await branch.abort()
       }

@@ -172,7 +172,7 @@ describe.skipIf(noPostgres !== null).each([false, true])(`on PostgreSQL, home is
         create schema ann; create table ann.note (text int)`
       await migrated(postgres('shop', { url, schema }))
       const onConnect = (client: pg.ClientBase) => client.query("set app.region = 'eu'; set timezone = 'Asia/Tokyo'; set work_mem = '5MB'")
-      const pool = new pg.Pool({ connectionString: url, max: 4, onConnect }).on('error', () => {})
+      const pool = new pg.Pool({ connectionString: url, max: 4, onConnect: onConnect as never }).on('error', () => {})
       afterTest(() => pool.end())
       const shop = await openShop(postgres('shop', kind === 'own' ? { url, readersMax: 2 } : { pool }), { withFile })
       return { ...shop, pool, role }
