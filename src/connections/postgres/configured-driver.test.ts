@@ -60,7 +60,7 @@ describe.skipIf(missing !== null)(`pg${missing === null ? '' : ` (skipped: ${mis
     const row = { id: 2n ** 60n, sold: false, at: new Date('2026-01-31T12:00:00Z'), price: '1.50', tags: '["a"]' }
     const items = table(shop, 'item').key('id')
     const common = { input: z.null(), tables: { items } }
-    const add = command('add', { ...common, key: () => 1, run: async ({ tables }) => accept(void (await tables.items.insert(row))) })
+    const add = command('add', { ...common, key: () => 1, run: ({ tables }) => accept(void tables.items.insert(row)) })
     const list = query('list', {
       input: z.null(),
       databases: { shop },
