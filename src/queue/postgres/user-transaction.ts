@@ -127,11 +127,12 @@ function send(client: AnyClient, text: string, values: Values): Promise<unknown>
 
 /**
  * Returns true if the client has refused the query because its transaction has already ended. Prisma, postgres.js,
- * TypeORM, Sequelize and Knex detect this without contacting the server.
+ * TypeORM, Sequelize, Knex and Kysely detect this without contacting the server.
  */
 const hasEnded = (client: AnyClient, thrown: unknown): boolean =>
   ['P2028', 'UNSAFE_TRANSACTION'].includes(textFieldOf(thrown, 'code')) ||
   textFieldOf(thrown, 'name').endsWith('AlreadyReleasedError') ||
+  /^(?:Transaction|Connection) is already /.test(textFieldOf(thrown, 'message')) ||
   typeof client.finished === 'string' ||
   client.isCompleted?.() === true
 
