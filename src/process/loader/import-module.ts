@@ -12,6 +12,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Jiti, JitiOptions, TransformOptions } from 'jiti'
 import { claimFolder } from '../../std/os/private-files.ts'
+import { escapeForDisplay } from '../../std/text/escape.ts'
 import { entryFiles } from '../package-info.ts'
 import { CompileError, DecoratorCompiler } from './decorator-compiler.ts'
 import { type ImportKind, resolveAlias } from './path-aliases.ts'
@@ -86,7 +87,8 @@ function compile(file: TransformOptions, stripper: Jiti, decorators: DecoratorCo
     const legacy = stripper.transform({ ...file, source: `${source}\n// legacy decorators`, babel: { plugins } })
     if (!isFailure(legacy)) {
       // Earlier releases needed no tsconfig.json, so a deployment without that file must still start.
-      if (!isLegacy) process.emitWarning(`${unknownKind} They run as legacy decorators, which is wrong for standard decorators.`)
+      const warning = `${unknownKind} They run as legacy decorators, which is wrong for standard decorators.`
+      if (!isLegacy) process.emitWarning(escapeForDisplay(warning))
       return legacy
     }
   }

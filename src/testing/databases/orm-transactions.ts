@@ -1,7 +1,8 @@
+/** The database of a test app commits each call separately, so it has no transaction in which an ORM could set a savepoint. */
 import type { MethodCall } from '../../databases/sql/database-method-calls.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** Throws 'statement-refused' if the call belongs to an ORM's `transaction()`, which needs an enclosing transaction. */
+/** Throws 'statement-refused' if the call belongs to an ORM's `transaction()`. */
 export function refuseOrmTransaction(call: MethodCall<unknown>): void {
   if (call.method === 'sql' && call.orm?.savepoint !== undefined)
     throw new HeadraceError(
