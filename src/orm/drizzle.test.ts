@@ -155,11 +155,14 @@ for (const { engine, title, isMissing } of ormEngines) {
       await shop.inCommand((database) =>
         orm(database).transaction(async (outer) => {
           await outer.insert(author).values({ name: 'kept' })
+          let ended: Pick<Client, 'insert'> = outer
           const inner = outer.transaction(async (tx) => {
+            ended = tx
             await tx.insert(author).values({ name: 'undone' })
             tx.rollback()
           })
           await expect(inner).rejects.toThrow('Rollback')
+          await expect(ended.insert(author).values({ name: 'undone' })).rejects.toMatchObject({ cause: { code: 'transaction-closed' } })
         }),
       )
       const names = (db: Client) =>

@@ -87,17 +87,23 @@ for (const { engine, title, isMissing } of ormEngines) {
       expect([code, await names()]).toEqual(['name-taken', []])
     })
 
-    it('commits transactions that overlap', async () => {
+    it('runs concurrent transactions one after the other, so one of them can roll back', async () => {
+      const steps: string[] = []
       await shop.inCommand((database) =>
-        Promise.all(
+        Promise.allSettled(
           ['a', 'b', 'c'].map((name) =>
             orm(database)
               .transaction()
-              .execute((trx) => add(trx, name)),
+              .execute(async (trx) => {
+                steps.push(name)
+                await add(trx, name)
+                steps.push(name)
+                if (name === 'b') throw new Error('broken')
+              }),
           ),
         ),
       )
-      expect(await names()).toEqual(['a', 'b', 'c'])
+      expect([steps.join(''), await names()]).toEqual(['aabbcc', ['a', 'c']])
     })
 
     it('fails the command if a rollback would undo a write from outside of the transaction', async () => {

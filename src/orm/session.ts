@@ -1,9 +1,11 @@
 /**
  * The connection of an ORM client to the database object of a handler or a query, and the ORM's transactions on it.
  *
- * The batch already is a transaction, so a transaction of the ORM is a savepoint. A rollback to a savepoint undoes
- * every later write on the connection, including the writes of code that ran concurrently. A transaction that was
- * interleaved with such a write therefore fails the whole command instead of rolling back.
+ * The batch already is a transaction, so a transaction of the ORM is a savepoint. Savepoints only nest, and they share
+ * the connection's settings. So transactions that the same session begins run one after the other.
+ *
+ * A rollback to a savepoint undoes every later write on the connection. If a write from outside was interleaved with a
+ * transaction, that transaction therefore fails the whole command instead of rolling back.
  */
 import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { ormFailures } from '../databases/failure-contract.ts'
@@ -11,31 +13,17 @@ import type { OrmEngine, OrmOptions, OrmQuery, OrmResults } from '../databases/o
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isError } from '../std/errors/thrown-values.ts'
 import { isPlainRead } from '../std/text/sql-text.ts'
-
-interface Savepoint {
-  readonly name: string
-  /** The savepoint of the enclosing transaction of the ORM. */
-  readonly parent: Savepoint | null
-  isOpen: boolean
-  isInterleaved: boolean
-}
-
-/** The savepoints that exist in each database object, oldest first. All ORM clients on that object share the list. */
-const savepointsOf = new WeakMap<ReadDatabase, Savepoint[]>()
+import { type Level, topLevelOf } from './transaction-levels.ts'
 
 export class OrmSession {
   readonly engine: OrmEngine
   readonly #database: ReadDatabase
-  readonly #savepoints: Savepoint[]
-  /** The savepoint of this session's transaction, or null if the session is outside the ORM's transactions. */
-  readonly #savepoint: Savepoint | null
+  readonly #level: Level
 
-  constructor(engine: OrmEngine, database: ReadDatabase, savepoint: Savepoint | null = null) {
+  constructor(engine: OrmEngine, database: ReadDatabase, level?: Level) {
     this.engine = engine
     this.#database = database
-    this.#savepoint = savepoint
-    this.#savepoints = savepointsOf.get(database) ?? []
-    savepointsOf.set(database, this.#savepoints)
+    this.#level = level ?? topLevelOf(database)
   }
 
   /** Sends a statement, and returns its result. If the server refuses the statement, throws the error of the engine's driver. */
@@ -44,7 +32,9 @@ export class OrmSession {
     params: readonly unknown[],
     readOptions?: OrmOptions['readOptions'],
   ): Promise<OrmResults[Engine]> {
-    if (this.#savepoints.length > 0 && !isPlainRead([sql])) this.#markOthersInterleaved()
+    const level = this.#level
+    if (!level.isOpen) throw endedError()
+    if (level.inner !== null && !isPlainRead([sql])) level.markInnerInterleaved()
     let result: OrmResults[OrmEngine] | undefined
     let driverError: Error | undefined
     let failure: unknown
@@ -52,7 +42,7 @@ export class OrmSession {
       readOptions,
       receive: (received) => (result = received),
       receiveError: (error) => (driverError = error),
-      recover: this.#savepoint?.isOpen === true ? (error) => (failure = error) : undefined,
+      recover: level.depth > 0 ? (error) => (failure = error) : undefined,
     }).catch((error: unknown) => (failure = error))
     if (failure !== undefined) throw HeadraceError.is(failure) ? this.#errorForOrm(failure, driverError ?? failure.cause) : failure
     if (result === undefined) throw new HeadraceError('statement-refused', 'ORM clients work only on PostgreSQL, MySQL and SQLite.')
@@ -72,26 +62,28 @@ export class OrmSession {
     }
   }
 
-  /** Begins a transaction of the ORM, and returns its session. */
+  /** Begins a transaction of the ORM when this session's earlier transactions have ended, and returns its session. */
   async begin(): Promise<OrmSession> {
-    this.#markOthersInterleaved()
-    const savepoint = { name: `orm_${this.#savepoints.length}`, parent: this.#savepoint, isOpen: true, isInterleaved: false }
-    this.#savepoints.push(savepoint)
+    const level = this.#level
+    while (level.inner !== null) await level.inner.ended
+    if (!level.isOpen) throw endedError()
+    const inner = level.openInner()
     try {
-      await this.#run(`savepoint ${savepoint.name}`, [], { savepoint: 'set' })
+      await this.#run(`savepoint orm_${inner.depth}`, [], { savepoint: 'set' })
     } catch (error) {
-      savepoint.isOpen = false
+      inner.close()
       throw error
     }
-    return new OrmSession(this.engine, this.#database, savepoint)
+    return new OrmSession(this.engine, this.#database, inner)
   }
 
-  /** Ends this session's transaction. Releasing a savepoint also releases all later ones, so the release waits until those have ended. */
   async commit(): Promise<void> {
-    if (this.#savepoint?.isOpen !== true) return
-    this.#savepoint.isOpen = false
-    const [oldestEnded] = this.#savepoints.splice(this.#savepoints.findLastIndex(({ isOpen }) => isOpen) + 1)
-    if (oldestEnded !== undefined) await this.#run(`release savepoint ${oldestEnded.name}`, [], { savepoint: 'release' })
+    const level = this.#level
+    if (!level.isOpen) return
+    // The statement is queued before the next transaction can set its savepoint.
+    const released = this.#run(`release savepoint orm_${level.depth}`, [], { savepoint: 'release' })
+    level.close()
+    await released
   }
 
   /**
@@ -99,11 +91,11 @@ export class OrmSession {
    * A failed rollback still fails the command, as every failed call does.
    */
   async rollBack(): Promise<void> {
-    const savepoint = this.#savepoint
-    if (savepoint?.isOpen !== true) return
-    const undone = savepoint.isInterleaved
+    const level = this.#level
+    if (!level.isOpen) return
+    const undone = level.isInterleaved
       ? this.fail(interleavedError())
-      : this.#run(`rollback to savepoint ${savepoint.name}`, [], { savepoint: 'rollback' })
+      : this.#run(`rollback to savepoint orm_${level.depth}`, [], { savepoint: 'rollback' })
     await Promise.allSettled([undone, this.commit()])
   }
 
@@ -112,16 +104,9 @@ export class OrmSession {
     await this.#run('select 1', [], { failure }).catch(() => undefined)
   }
 
-  #run(sql: string, params: readonly unknown[], options: Partial<OrmOptions>): Promise<unknown> {
+  async #run(sql: string, params: readonly unknown[], options: Partial<OrmOptions>): Promise<void> {
     const query: OrmQuery = { sql, params, orm: { engine: this.engine, receive: ignore, receiveError: ignore, ...options } }
-    return this.#database.run(query)
-  }
-
-  /** Records that this session is about to write while transactions are open that do not enclose it. */
-  #markOthersInterleaved(): void {
-    const enclosing = new Set<Savepoint>()
-    for (let each = this.#savepoint; each !== null; each = each.parent) enclosing.add(each)
-    for (const savepoint of this.#savepoints) if (!enclosing.has(savepoint)) savepoint.isInterleaved = true
+    await this.#database.run(query)
   }
 
   /** Returns the error that the ORM would get from its own driver, because apps check the `code` of that error. */
@@ -133,6 +118,12 @@ export class OrmSession {
 }
 
 const ignore = (): void => {}
+
+const endedError = (): HeadraceError =>
+  new HeadraceError(
+    'transaction-closed',
+    "This client belongs to a transaction() of the ORM that has ended. Await the client's calls inside the callback.",
+  )
 
 const interleavedError = (): HeadraceError =>
   new HeadraceError(

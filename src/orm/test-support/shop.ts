@@ -60,7 +60,7 @@ export async function startShop(
     results.set(at, await bodies[at]?.(database as never))
     return results.get(at)
   }
-  const common = { input: z.number(), key: String, databases: { shop: handle }, retries: 0, constraints }
+  const common = { input: z.number(), key: String, databases: { shop: handle }, retries: 0, timeoutMs: 20_000, constraints }
   const run = command('shop.run', {
     ...common,
     run: async ({ input, databases }) => ((await call(input, databases.shop)) === 'reject' ? reject('rejected') : accept()),

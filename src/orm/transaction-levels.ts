@@ -1,0 +1,52 @@
+/**
+ * Tracks which transactions of an ORM are open on a database object. They form a chain: the top level is the handler or
+ * the query itself, and each level has at most one inner transaction.
+ */
+import type { ReadDatabase } from '../databases/contract.ts'
+import { deferred } from '../std/async/deferred.ts'
+
+export class Level {
+  readonly depth: number
+  inner: Level | null = null
+  isOpen = true
+  /** True if an outer level has written since this transaction began. */
+  isInterleaved = false
+  readonly #outer: Level | null
+  readonly #end = deferred<void>()
+
+  constructor(outer: Level | null) {
+    this.#outer = outer
+    this.depth = outer === null ? 0 : outer.depth + 1
+  }
+
+  get ended(): Promise<void> {
+    return this.#end.promise
+  }
+
+  openInner(): Level {
+    this.inner = new Level(this)
+    return this.inner
+  }
+
+  markInnerInterleaved(): void {
+    for (let level = this.inner; level !== null; level = level.inner) level.isInterleaved = true
+  }
+
+  /** Ends this transaction and the transactions inside it, as the release of its savepoint does. */
+  close(): void {
+    if (!this.isOpen) return
+    this.inner?.close()
+    this.isOpen = false
+    if (this.#outer !== null) this.#outer.inner = null
+    this.#end.resolve()
+  }
+}
+
+const topLevels = new WeakMap<ReadDatabase, Level>()
+
+/** Returns the top level of a database object, which all ORM clients on that object share. */
+export function topLevelOf(database: ReadDatabase): Level {
+  const level = topLevels.get(database) ?? new Level(null)
+  topLevels.set(database, level)
+  return level
+}
