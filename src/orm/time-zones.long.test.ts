@@ -3,6 +3,7 @@ import { Kysely, MysqlDialect, PostgresDialect, sql } from 'kysely'
 import mysql2 from 'mysql2'
 import pg from 'pg'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import type { ReadDatabase } from '../databases/contract.ts'
 import { startMariadb } from '../dev-servers/test-support/servers.ts'
 import { kyselyFor } from '../entries/kysely.ts'
 import { blogSql } from './test-support/blog-tables.ts'
@@ -73,6 +74,15 @@ for (const { engine, title, isMissing } of ormEngines) {
         await database.sql`select zoned, cast(zoned as char(16)) as text from post`,
       ])
       expect(inQuery).toEqual([[{ text: '2026-01-01 08:00' }], inUtc, expected, inUtc])
+
+      if (engine === 'mysql') return
+      const afterSettingUtc = async (database: ReadDatabase) => {
+        await sql`set local time zone 'UTC'`.execute(orm(database))
+        return (await sql`select cast(zoned as char(16)) as text from post`.execute(orm(database))).rows
+      }
+      expect(await shop.inCommand(afterSettingUtc)).toEqual([{ text: '2026-01-01 00:00' }])
+      expect(await shop.inQuery(afterSettingUtc)).toEqual([{ text: '2026-01-01 00:00' }])
+      expect(await shop.inCommand((database) => read(orm(database)))).toEqual(expected)
     }, 60_000)
   })
 }

@@ -47,6 +47,8 @@ test("every type that users receive is exported, and a function's return type by
 })
 
 const byHand = `
+import 'drizzle-orm'
+import 'kysely'
 import { z } from 'zod'
 const db = headrace_sqlite.sqlite('db')
 export const buy = headrace.command('a.buy', { input: z.object({}), databases: { db }, key: () => 'k', run: () => headrace.accept(1) })
