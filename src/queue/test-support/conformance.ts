@@ -1149,10 +1149,12 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         const free = { partition: sharedPartition }
         const leases = await atTime(Date.now(), async () => [await lease(free), await lease(free)])
         await topic.append(numberedMessages(8, { key: '', partition: sharedPartition }))
+        // A broker that pushes messages may give one consumer more than half of them.
+        let deadCount = 0
         await Promise.all(
           leases.map(async (own) => {
-            for (let deadCount = 0; deadCount < 4; ) {
-              for (const one of await own.take({ ...takeAll, messagesMax: 1 })) {
+            while (deadCount < 8) {
+              for (const one of await own.take({ ...takeAll, messagesMax: 1, waitMs: 20 })) {
                 await own.bury(one, reason)
                 deadCount += 1
               }
