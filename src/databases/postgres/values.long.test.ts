@@ -89,6 +89,92 @@ describe.skipIf(missing !== null)(`values on PostgreSQL${missing === null ? '' :
     expect([await refusal(add(rows)), await refusal(book(rows))]).toEqual(Array(2).fill(expect.stringContaining('covered')))
   })
 
+  it('upserts into a table without changing the tables that inherit from it', async () => {
+    const { committed, rowsOf } = await open(`create table account (id text primary key, cents int check (cents between 0 and 99));
+      create table closed () inherits (account); insert into account values ('ann', 1); insert into closed values ('ann', 10), ('bob', 10)`)
+    expect(await committed(book(amounts(['ann', -1], ['bob', 5])))).toBe(2)
+    expect(await committed(book(amounts(['ann', 2])))).toBe(1)
+    expect(await rowsOf('select * from only account order by id')).toEqual(Object.entries({ ann: 2, bob: 5 }))
+    expect(await rowsOf('select * from closed order by id')).toEqual(Object.entries({ ann: 10, bob: 10 }))
+  })
+
+  it('subtracts from a checked column of a partitioned table', async () => {
+    const { committed, rowsOf } = await open(`create table account (id text primary key, cents int check (cents >= 0))
+      partition by list (id); create table rest partition of account default; insert into account values ('ann', 9)`)
+    await committed(book(amounts(['ann', -1], ['bob', 5])))
+    expect(await rowsOf('select * from account order by id')).toEqual(Object.entries({ ann: 8, bob: 5 }))
+  })
+
+  it.each([
+    ['numeric(10, 2)', ['0.004', '0.004'], '100.00'],
+    ['price', [0.004, 0.004], '100.00'],
+    ['price', ['4e-3', '0.01', '4e-3'], '100.01'],
+    ['numeric(10)', [0.5, 0.5], '102'],
+    ['numeric', ['0.004', '0.004'], '100.008'],
+  ])('rounds each sum to the scale of %s: %j', async (type, each, expected) => {
+    const { committed, rowsOf } = await open(`create domain price as numeric(10, 2);
+      create table account (id text primary key, cents ${type}); insert into account values ('ann', 100), ('bob', 100)`)
+    await committed(add(each.map((cents) => ({ id: 'ann', cents }))))
+    await committed(book(each.map((cents) => ({ id: 'bob', cents }))))
+    expect(await rowsOf('select cents from account')).toEqual([[expected], [expected]])
+  })
+
+  it('merges the amounts that fit the scale, and notices when the scale changes', async () => {
+    const { committed, runExternal, rowsOf } = await open(
+      "create table account (id text primary key, cents numeric(10, 3)); insert into account values ('ann', 0)",
+    )
+    const run = add(['0.00400', 0.004, '-4e-3', 2].map((cents) => ({ id: 'ann', cents })))
+    expect(await committed(versionsWritten(run))).toBe(1)
+    await committed(run)
+    await runExternal('alter table account alter cents type numeric(10, 2)')
+    await expect(committed(run)).rejects.toMatchObject({ code: 'sql-conflict', retryable: true })
+    expect(await rowsOf('select cents from account')).toEqual([['4.01']])
+  })
+
+  it('refuses a sum that overflows a smallint, even if a later amount takes it back', async () => {
+    const { committed, refusal } = await open(
+      "create table account (id text primary key, cents smallint); insert into account values ('ann', 30000)",
+    )
+    const rows = amounts(['ann', 10_000], ['ann', -10_000])
+    expect([await refusal(add(rows)), await refusal(book(rows))]).toEqual(Array(2).fill(expect.stringContaining('out of range')))
+    expect(await committed(versionsWritten(add(amounts(['ann', 1], ['ann', 2]))))).toBe(1)
+  })
+
+  it.each(['', 'check (cents between 0 and 99)'])(
+    'hands over a unique value only in the order of the rows: cents int %s',
+    async (check) => {
+      const { committed, refusal, rowsOf } = await open(`create table account (id text primary key, cents int ${check},
+      mail text constraint single unique); insert into account values ('bob', 0, 'old')`)
+      const [takes, givesUp] = [
+        { id: 'ann', cents: 1, mail: 'old' },
+        { id: 'bob', cents: 1, mail: 'new' },
+      ]
+      const sorted = (rows: Row[]) => async (shop: Database) => {
+        await shop.sql`select set_config('enable_hashagg', 'off', true)`
+        return book(rows)(shop)
+      }
+      expect(await refusal(book([takes, givesUp]))).toContain('single')
+      expect(await refusal(sorted([{ ...takes, id: 'cy' }, givesUp, givesUp]))).toContain('single')
+      expect(await committed(sorted([givesUp, takes, takes]))).toBe(3)
+      expect(await rowsOf('select mail, cents from account order by id')).toEqual(Object.entries({ old: 2, new: 1 }))
+    },
+  )
+
+  it('subtracts from a row with a null in its key if nulls are not distinct (not applicable: before PostgreSQL 15)', async ({ skip }) => {
+    const { committed, refusal, runExternal, rowsOf } = await open(`create table account (id text, region text,
+      cents int constraint covered check (cents >= 0), unique (id, region)); insert into account values ('ann', null, 100), ('ann', 'eu', 50)`)
+    const [server] = await runExternal("select current_setting('server_version_num')::int as version")
+    skip(Number(server?.['version']) < 150_000)
+    const subtract = (...regions: (string | null)[]) => {
+      const rows = regions.map((region) => ({ id: 'ann', region, cents: -1 }))
+      return (shop: Database) => shop.upsertMany('account', ['id', 'region'], rows, { add: ['cents'] })
+    }
+    expect(await refusal(subtract(null))).toContain('covered')
+    await runExternal('create unique index on account (id, region) nulls not distinct')
+    expect([await committed(subtract(null)), await committed(subtract(null, 'eu', null))]).toEqual([1, 3])
+    expect(await rowsOf('select cents from account order by region')).toEqual([[49], [97]])
+  })
+
   it('refuses a value that is too long, even if a later row replaces it', async () => {
     const { refusal } = await open("create table account (id text primary key, note varchar(3)); insert into account values ('ann')")
     const rows = ['long', 'ok'].map((note) => ({ id: 'ann', note }))

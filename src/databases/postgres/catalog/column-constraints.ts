@@ -21,6 +21,8 @@ export interface ColumnConstraints {
   readonly hasOtherChecks: boolean
   /** True if the column is part of a unique index, an exclusion constraint or a foreign key. */
   readonly isRelated: boolean
+  /** True if the column is part of a unique index or an exclusion constraint, so that one row's value can block another row. */
+  readonly mayConflict: boolean
   /** True if the column is part of an exclusion constraint. */
   readonly isExclusive: boolean
 }
@@ -28,8 +30,8 @@ export interface ColumnConstraints {
 /** The SQL text of a table's constraints, as the server prints it. */
 export interface ConstraintTexts {
   readonly checks?: readonly string[]
-  /** The unique indexes and foreign keys. */
-  readonly relations?: readonly string[]
+  readonly uniqueIndexes?: readonly string[]
+  readonly foreignKeys?: readonly string[]
   readonly exclusions?: readonly string[]
 }
 
@@ -44,7 +46,7 @@ export interface ColumnTexts {
 /** Returns a function that looks up the constraints of a column by its name. */
 export function constraintsOf(
   columns: readonly ColumnTexts[],
-  { checks = [], relations = [], exclusions = [] }: ConstraintTexts,
+  { checks = [], uniqueIndexes = [], foreignKeys = [], exclusions = [] }: ConstraintTexts,
 ): (column: string) => ColumnConstraints {
   const plain = new Set(columns.filter(({ generatedAs }) => generatedAs === null).map(({ name }) => name))
   const ofDomains = columns.flatMap(({ name, domainChecks }) =>
@@ -58,12 +60,14 @@ export function constraintsOf(
     return mentionedIn([...texts, ...expressions].map(withoutStrings))
   }
   const hasOtherChecks = readBy(parsed.flatMap(({ check, bounds }) => (bounds === null ? check : [])))
-  const isRelated = readBy([...relations, ...exclusions])
+  const isRelated = readBy([...uniqueIndexes, ...foreignKeys, ...exclusions])
+  const mayConflict = readBy([...uniqueIndexes, ...exclusions])
   const isExclusive = readBy(exclusions)
   return (name) => ({
     bounds: parsed.flatMap(({ bounds }) => bounds ?? []).filter(({ column }) => column === name),
     hasOtherChecks: hasOtherChecks(name),
     isRelated: isRelated(name),
+    mayConflict: mayConflict(name),
     isExclusive: isExclusive(name),
   })
 }

@@ -23,6 +23,8 @@ export interface ColumnType {
   readonly valueType: ValueType
   /** True if the column refuses values above a declared length or number of digits. */
   readonly hasSizeLimit: boolean
+  /** The number of decimal places to which a `numeric` column rounds. Null if the column declares none. */
+  readonly scale: number | null
   /** True for a timestamp column that is more precise than a millisecond. */
   readonly keepsMicroseconds: boolean
   readonly isNotNull: boolean
@@ -75,19 +77,20 @@ export interface TableMetadata {
   readonly moneySeparator?: string
 }
 
-const timestampOids = '1114, 1184'
+/** The OIDs of `timestamp`, `timestamptz` and `numeric`. */
+const roundedTypeOids = '1114, 1184, 1700'
 /** Hashes a check's expression without its text positions, so that equal tables in the schemas of different tenants agree. */
 const checkHash = "hashtext(regexp_replace(conbin::text collate \"C\", 'location [0-9-]+', '', 'g'))"
 
 /**
  * Builds a query for a number that changes with a table's checks and triggers, with the precision of its
- * timestamps, and with its generated columns. The checks of domains count only if `hasDomains` is true.
+ * timestamps and decimals, and with its generated columns. The checks of domains count only if `hasDomains` is true.
  */
 export function definitionChecksum(oid: string, hasDomains: boolean): string {
   const parts = [
     `select ${checkHash} from pg_constraint where conrelid = ${oid} and contype = 'c'`,
     `select tgtype from pg_trigger where tgrelid = ${oid} and not tgisinternal`,
-    `select attnum * (case when attgenerated <> '' or attidentity = 'a' then 100 when atttypid in (${timestampOids}) then atttypmod + 1 end) from pg_attribute where attrelid = ${oid}`,
+    `select attnum::bigint * (case when attgenerated <> '' or attidentity = 'a' then 100 when atttypid in (${roundedTypeOids}) then atttypmod + 1 end) from pg_attribute where attrelid = ${oid}`,
   ]
   const ofDomains = `select ${checkHash} from pg_constraint where contype = 'c' and contypid = any(array(select nullif(atttypid, 0) from pg_attribute where attrelid = ${oid}))`
   return `select coalesce(sum(n), 0) from (${[...parts, ...(hasDomains ? [ofDomains] : [])].join(' union all ')}) as parts (n)`
@@ -99,8 +102,8 @@ const constraintsQuery = `with recursive family (oid) as (select to_regclass($1)
   select json_build_object(
     'checks', array(select pg_get_constraintdef(oid) from pg_constraint where conrelid = any(oids) and contype = 'c'
       union select concat_ws(' ', 'policy', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) from pg_policy where polrelid = any(oids)),
-    'relations', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisunique
-      union select split_part(pg_get_constraintdef(oid), ' REFERENCES ', 1) from pg_constraint where conrelid = any(oids) and contype = 'f'),
+    'uniqueIndexes', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisunique),
+    'foreignKeys', array(select split_part(pg_get_constraintdef(oid), ' REFERENCES ', 1) from pg_constraint where conrelid = any(oids) and contype = 'f'),
     'exclusions', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisexclusion),
     'seesEveryUpdate', exists (select from pg_class where oid = any(oids) and (relhasrules or relkind = 'f'))
       or exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal and tgtype & 16 <> 0)) from tables`
@@ -217,12 +220,14 @@ function metadataOf(rows: readonly Row[]): TableMetadata {
 function typeOf(row: Row, constraints: ColumnConstraints): ColumnType {
   const { type, declared = type, sized = type, domain_modifier, labels, not_null, is_identity, is_deterministic } = row
   const { is_array, is_exact, collation, overrides, otherwise, is_generated, is_spare } = row
+  const scale = /^numeric\(\d+,(-?\d+)\)$/.exec(String(sized))?.[1]
   return {
     type: String(type),
     declaredType: String(declared),
     domainModifier: typeof domain_modifier === 'number' ? domain_modifier : null,
     valueType: valueTypeOf({ type: String(sized), labels: parsed(labels, []), isExact: is_deterministic !== false, isIndexed: false }),
     hasSizeLimit: /^(character|numeric|bit)\b.*\(/.test(String(sized)),
+    scale: scale === undefined ? null : Number(scale),
     keepsMicroseconds: /^timestamp(\([456]\))? with/.test(String(sized)),
     isNotNull: not_null === true,
     constraints,

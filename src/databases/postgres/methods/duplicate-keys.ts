@@ -107,13 +107,13 @@ export function asInColumn({ table, aliasOf }: InputRows, column: string, column
   return `pg_catalog.${round}(${value}, (select atttypmod from pg_attribute where attrelid = ${nameLiteral(table)}::regclass and attname = ${nameLiteral(column)}))`
 }
 
-/**
- * Returns a GROUP BY expression that keeps rows with a null key in separate groups. GROUP BY treats nulls as equal, but
- * a unique index does so only with NULLS NOT DISTINCT. Servers before PostgreSQL 15 do not have that option.
- */
-function nullsDistinctSql({ table, key, aliasOf }: InputRows): string {
+/** Returns a GROUP BY expression that keeps rows with a null key in separate groups, unless the index treats nulls as equal. */
+const nullsDistinctSql = (input: InputRows): string =>
+  `case when num_nulls(${input.key.map(input.aliasOf).join(', ')}) > 0 and not ${nullsAreEqualSql(input)} then nth end`
+
+/** Returns a condition that holds if the key's unique index is NULLS NOT DISTINCT. Servers before PostgreSQL 15 do not have that option. */
+export function nullsAreEqualSql({ table, key }: InputRows): string {
   const numbers = `select attnum from pg_attribute where attrelid = indrelid and attname in (${key.map(nameLiteral).join(', ')})`
-  const notDistinct = `select from pg_index i where indrelid = ${nameLiteral(table)}::regclass and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'
-    and (indkey::int2[])[:indnkeyatts - 1] operator(pg_catalog.<@) array(${numbers})`
-  return `case when num_nulls(${key.map(aliasOf).join(', ')}) > 0 and not exists (${notDistinct}) then nth end`
+  return `exists (select from pg_index i where indrelid = ${nameLiteral(table)}::regclass and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'
+    and (indkey::int2[])[:indnkeyatts - 1] operator(pg_catalog.<@) array(${numbers}))`
 }

@@ -2,7 +2,7 @@
  * Decides which input rows of one call may share a statement. A statement merges the rows that have the same key, so
  * the server never sees the values in between. That is correct only if the server would have accepted each of these
  * values, or refuses the final value too. For example, a check `cents >= 0` allows merging -5 and -3, but not -50 and
- * +80.
+ * +80. Amounts that the column would round are never merged, because each sum must be rounded.
  *
  * In all other cases, the rows are split into consecutive runs. Each run is one statement, and all statements are sent
  * in one message.
@@ -47,9 +47,12 @@ export function splitIntoRuns({ types, seesEveryUpdate }: TableMetadata, rows: r
   const mayReplace = (column: string, { last }: Group, row: Row): boolean =>
     last[column] === row[column] || isCertainlyAccepted(typeOf(column), last[column])
   const maySum = (column: string, direction: number, { last }: Group, row: Row): boolean => {
-    const { bounds, hasOtherChecks, isRelated } = typeOf(column).constraints
+    const { constraints, scale, type } = typeOf(column)
+    const { bounds, hasOtherChecks, isRelated } = constraints
     if (hasOtherChecks || isRelated) return false
-    if (bounds.length === 0) return true
+    if (scale !== null && !(fitsScale(last[column], scale) && fitsScale(row[column], scale))) return false
+    // The range of a smallint is narrow enough to act as a check. Wider types merge amounts of both signs, which keeps transfers fast.
+    if (bounds.length === 0 && type !== 'smallint') return true
     const [before, amount] = [numberOf(last[column]), numberOf(row[column])]
     if (!(direction * amount >= 0)) return false
     // Sums that move in one direction can leave the bounds, but cannot return. The exception is a new row, which may start outside.
@@ -92,6 +95,18 @@ export function splitIntoRuns({ types, seesEveryUpdate }: TableMetadata, rows: r
 
 /** Returns the value as a number, or NaN if it is not a number. NaN satisfies no bound. */
 export const numberOf = (value: Row[string] | undefined): number => (typeof value === 'object' ? Number.NaN : Number(value))
+
+const decimalNumber = /^[+-]?\d*(?:\.(\d*))?(?:e([+-]?\d+))?$/i
+
+/** Returns true if the amount is certain to have at most `scale` decimal places. */
+function fitsScale(amount: Row[string] | undefined, scale: number): boolean {
+  const match = decimalNumber.exec(String(amount))
+  if (match === null) return false
+  const [, fraction = '', exponent = 0] = match
+  let places = fraction.length
+  while (fraction[places - 1] === '0') places--
+  return places - Number(exponent) <= scale
+}
 
 function isCertainlyAccepted({ constraints, isNotNull, hasSizeLimit, valueType }: ColumnType, value: Row[string] | undefined): boolean {
   if (constraints.hasOtherChecks || constraints.isRelated || value === undefined) return false

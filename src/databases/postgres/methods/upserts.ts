@@ -9,10 +9,10 @@ import type { InternalUpsertOptions } from '../../sql/database-method-calls.ts'
 import { positionsColumn } from '../../sql/returning.ts'
 import { changedColumns, nonKeyColumns, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
-import { mayRefuseAmounts, notUpdatedSql, updateThenUpsertSql } from './checked-amounts.ts'
+import { conflictConditions, mayRefuseAmounts, notUpdatedSql, updateThenUpsertSql } from './checked-amounts.ts'
 import { numberOf, oneByOne, type Runs, splitIntoRuns } from './repeated-keys.ts'
 import { bothInIndexSql, outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf, quoted } from './partial-indexes.ts'
-import { asInColumn, groupsOf, mayHaveDuplicateKeys } from './duplicate-keys.ts'
+import { groupsOf, mayHaveDuplicateKeys } from './duplicate-keys.ts'
 import { readAllReturned, type Statement } from './statement.ts'
 import { mergedSelectList, ownIds, parametersOf, type StatementParts, withPositions } from './statement-parts.ts'
 
@@ -66,8 +66,10 @@ export class Upserts {
     const updatesFirst = isKnown && predicates.length <= 1 && mayRefuseAmounts(types, rows, added)
 
     const mayCollide = changes.length > 0 && mayHaveDuplicateKeys(key, rows, types)
+    // A row may take a unique value that another row gives up, so the order of different keys matters too.
+    const needsOrder = changed.some((column) => types.get(column)?.constraints.mayConflict)
     let split: Runs = { runs: [rows], mergesRows: false }
-    if (mayCollide && mustRunRowByRow(types, predicates, add)) split = oneByOne(rows)
+    if ((updatesFirst && needsOrder) || (mayCollide && mustRunRowByRow(types, predicates, add))) split = oneByOne(rows)
     else if (mayCollide && !onlyReturns) split = splitIntoRuns(metadata, rows, { key, changed, added, mayInsert: true })
     // The results of several statements can be matched to their input rows only if each statement has one row.
     if (split.runs.length > 1 && returning !== undefined) split = oneByOne(rows)
@@ -85,7 +87,7 @@ export class Upserts {
       // each row's position for RETURNING, before the sort.
       source = needsPositions
         ? `(select ${selectList}, string_agg(nth::text, ',') as places ${from} order by min(nth) offset 0) as s`
-        : `(select ${selectList} ${from}) as s`
+        : `(select ${selectList} ${from}${needsOrder ? ' order by min(nth)' : ''}) as s`
     }
     const typeGuard = this.#parts.typeGuard(types, table, set.columns, key)
     const head = `insert into ${target} as t (${set.list}) ${ownIds} ${set.select(source)}${typeGuard}`
@@ -95,10 +97,7 @@ export class Upserts {
     let text = returning === undefined ? `${head}${conflict}` : this.#parts.returning(head, conflict, source, returning, position)
     if (updatesFirst) {
       const input = { table: target, key, rows, types, aliasOf: set.value }
-      const conditions = key.map(
-        (column) =>
-          `t.${this.#names.column(column)} = ${asInColumn(input, column, this.#parts.columnType(types, table, column), 'stored')}`,
-      )
+      const conditions = conflictConditions(input)
       if (predicate !== undefined) conditions.push(bothInIndexSql(input, set.columns, predicate))
       const returned = [
         ...(returning ?? []).map((column) => `t.${this.#names.column(column)}`),
