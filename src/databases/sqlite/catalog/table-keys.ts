@@ -14,6 +14,8 @@ import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 /** A unique index of a table. Column names are in lower case. */
 interface UniqueKey {
   readonly columns: readonly string[]
+  /** The collation in which the index compares each column. It may differ from the column's own collation. */
+  readonly collations: readonly string[]
   /** The WHERE clause of a partial index, or null if the index covers all rows. */
   readonly predicate: string | null
 }
@@ -37,6 +39,7 @@ export interface TableKeyInfo {
 const columnsQuery = 'select lower(name) as name, pk, hidden, dflt_value from pragma_table_xinfo(?)'
 const createQuery = "select sql from sqlite_master where type = 'table' and name = ? collate nocase"
 const uniqueQuery = `select (select json_group_array(lower(name)) from pragma_index_info(list.name)) as names,
+  (select json_group_array(lower(coll)) from pragma_index_xinfo(list.name) where key) as collations,
   (select sql from sqlite_master where list.partial and type = 'index' and name = list.name) as text
 from pragma_index_list(?) as list where list."unique"`
 const rowidQuery = "select 1 from pragma_table_list(?) where type = 'table' and not wr"
@@ -69,8 +72,9 @@ export class TableKeys {
     const create = String(this.#query(createQuery, [table])[0]?.['sql'])
     const keys: TableKeyInfo = {
       primary,
-      unique: this.#query(uniqueQuery, [table]).map(({ names, text }) => ({
+      unique: this.#query(uniqueQuery, [table]).map(({ names, collations, text }) => ({
         columns: JSON.parse(String(names)) as string[],
+        collations: JSON.parse(String(collations)) as string[],
         predicate: typeof text === 'string' ? predicateOf(text) : null,
       })),
       identity: this.#query(rowidQuery, [table]).length > 0 ? ['_rowid_'] : primary.map((name) => `"${name.replaceAll('"', '""')}"`),
@@ -97,8 +101,18 @@ export function predicatesOf({ primary, unique }: TableKeyInfo, key: readonly st
   return predicates.every((each) => each !== null) ? predicates : []
 }
 
-export const isUniqueKey = ({ primary, unique }: TableKeyInfo, key: readonly string[]): boolean =>
-  areSame(primary, key) || unique.some(({ columns }) => areSame(columns, key))
+/**
+ * Returns the collation of each `key` column in the unique index on these columns. Returns null if there is no such
+ * index, or if several such indexes have different collations.
+ */
+export function collationsOf({ primary, unique }: TableKeyInfo, key: readonly string[]): readonly string[] | null {
+  const [first, ...others] = unique
+    .filter(({ columns }) => areSame(columns, key))
+    .map(({ columns, collations }) => key.map((column) => collations[columns.indexOf(asciiLowerCase(column))] as string))
+  // An INTEGER PRIMARY KEY has no index.
+  if (first === undefined) return areSame(primary, key) ? ['binary'] : null
+  return others.every((other) => other.join() === first.join()) ? first : null
+}
 
 const areSame = (columns: readonly string[], key: readonly string[]): boolean =>
   columns.length === key.length && key.every((column) => columns.includes(asciiLowerCase(column)))

@@ -40,7 +40,7 @@ import { allRows, type BindValue, exactRows, isSafe, narrowInteger, semicolons }
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
 import { type PackedRows, packRows, withoutColumns } from './flattened-row-values.ts'
-import { type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
+import { isCheckFailure, type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
 import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
@@ -281,12 +281,42 @@ export class DatabaseMethods {
     if (returning !== undefined) return this.#insertReturning(table, head, rows, tail, returning, 'update', update)
     if (update === null) return this.#insertInChunks(head, rows, tail)
     const upsert = insertOfOneRow(head, rows.columns, tail)
-    if (!rows.isUniform) throw this.#mismatchedColumnsError(upsert.text)
-    const countChanges = (statement: StatementSyncInstance, parameters: BindValue[]): number => Number(statement.run(...parameters).changes)
-    let count = 0
-    for (let start = 0; start < rows.values.length; start += rows.columns.length)
-      count += this.#runRow(update, rows, start, countChanges) || this.#runRow(upsert, rows, start, countChanges)
-    return count
+    const countChanges = (statement: StatementSyncInstance, parameters: BindValue[]): number | null =>
+      Number(statement.run(...parameters).changes) || null
+    const upsertEach = (from: number, to: number): number => {
+      let count = 0
+      for (let start = from; start < to; start += rows.columns.length)
+        count += this.#insertRow(upsert, update, rows, start, countChanges) ?? 0
+      return count
+    }
+    return rows.isUniform && rows.values.some(hasTinyFraction)
+      ? upsertEach(0, rows.values.length)
+      : this.#insertInChunks(head, rows, tail, upsertEach)
+  }
+
+  /**
+   * Runs `insert` for the row whose values begin at `start`. If a check refuses the row, runs `update` instead. `run`
+   * returns null if its statement has changed nothing.
+   */
+  #insertRow<T>(
+    insert: RowStatement,
+    update: RowStatement | null,
+    rows: PackedRows,
+    start: number,
+    run: (statement: StatementSyncInstance, parameters: BindValue[]) => T | null,
+  ): T | null {
+    try {
+      return this.#runRow(insert, rows, start, run)
+    } catch (error) {
+      const updated = update !== null && this.#mayRetry(error) ? this.#runRow(update, rows, start, run) : null
+      if (updated === null) throw error
+      return updated
+    }
+  }
+
+  /** Returns true if a check has failed a statement, but not ended the transaction as a trigger's OR ROLLBACK does. */
+  #mayRetry(error: unknown): boolean {
+    return isCheckFailure(error) && this.#database.isTransaction
   }
 
   /** Runs a statement for the row whose values begin at `start`. */
@@ -305,8 +335,7 @@ export class DatabaseMethods {
 
   /**
    * Inserts one row per statement, because RETURNING does not guarantee the order of its rows. If two input rows write
-   * the same table row, both get the values that the later write produced. If `update` is given, a row is inserted only if
-   * that statement changes nothing.
+   * the same table row, both get the values that the later write produced. `update` runs for a row that a check refuses.
    */
   #insertReturning(
     table: string,
@@ -329,7 +358,7 @@ export class DatabaseMethods {
     if (!isUniform || columns.length === 0) throw this.#mismatchedColumnsError(insert.text)
     const written = new Map<unknown, { row: SqlValue[]; places: number[] }>()
     for (let start = 0, position = 1; start < values.length; start += columns.length, position++) {
-      const row = (updateReturning && this.#runRow(updateReturning, rows, start, singleRow)) ?? this.#runRow(insert, rows, start, singleRow)
+      const row = this.#insertRow(insert, updateReturning, rows, start, singleRow)
       if (row === null && onConflict !== 'ignore') throw notReturnedError(position, table)
       if (row === null) continue
       const same = onConflict === 'update' ? keyText(row.slice(wanted.length)) : position
@@ -350,7 +379,8 @@ export class DatabaseMethods {
     return { columns: [...wanted, positionsColumn], values: returnedValues, isUniform }
   }
 
-  #insertInChunks(head: string, rows: PackedRows, tail: string): number {
+  /** If a check refuses a chunk, `retry` gets the range of the chunk's values, and returns the number of rows that it has changed. */
+  #insertInChunks(head: string, rows: PackedRows, tail: string, retry?: (from: number, to: number) => number): number {
     const { columns, values } = rows
     const one = `(${columns.map(() => '?').join(', ')})`
     const textOf = (count: number): string => `${head}${Array(count).fill(one).join(', ')}${tail}`
@@ -366,7 +396,12 @@ export class DatabaseMethods {
           const parameters: BindValue[] = []
           for (let index = 0; index < size; index++)
             parameters.push(toParameter(values[next + index], columns[index % columns.length] as string))
-          changed += Number(statement.run(...parameters).changes)
+          try {
+            changed += Number(statement.run(...parameters).changes)
+          } catch (error) {
+            if (retry === undefined || !this.#mayRetry(sqliteError(this.#name, error))) throw error
+            changed += retry(next, next + size)
+          }
         }
       })
     }
