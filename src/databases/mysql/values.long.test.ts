@@ -77,6 +77,50 @@ describe.skipIf(missing !== null)(`values on MariaDB${skipSuffix(missing)}`, () 
     expect(await rowsOf('select cents from account')).toEqual([[3800]])
   })
 
+  it.each(['datetime(3)', 'timestamp(3)', 'datetime(4)', 'varchar(30)'])('finds a date with microseconds in a %s column', async (type) => {
+    const { committed, rowsOf } = await open(`create table sale (made ${type} primary key, n int)`)
+    await committed(async (shop) => {
+      const [{ made = null } = {}] = await shop.sql`select cast('2026-01-01 10:00:00.123456' as datetime(6)) as made`
+      await shop.insertMany('sale', [{ made, n: 1 }])
+      expect(await shop.addMany('sale', 'made', [{ made, n: 1 }])).toBe(1)
+      expect(await shop.selectIn('sale', 'made', [made], { columns: ['n'] })).toEqual([{ n: 2 }])
+      const [{ text } = {}] = await shop.sql`select concat(made) as text from sale`
+      expect(text).toMatch(type === 'datetime(4)' ? /\.1234$/ : /\.123Z?$/)
+      expect(await shop.deleteIn('sale', 'made', [made])).toBe(1)
+    })
+    expect(await rowsOf('select n from sale')).toEqual([])
+  })
+
+  it('runs the BEFORE INSERT trigger for the other rows of an upsert that has a negative amount', async () => {
+    const { committed, rowsOf } = await open(`create table account (id varchar(9) primary key, cents int unsigned, note varchar(9));
+      insert into account values ('a', 5, ''), ('b', 5, ''), ('c', 5, '');
+      create trigger shout before insert on account for each row set new.note = upper(new.note)`)
+    const rows = amounts(['a', 1], ['b', -1], ['c', 1]).map((row) => ({ ...row, note: 'low' }))
+    expect(await committed((shop) => shop.upsertMany('account', 'id', rows, { add: ['cents'] }))).toBe(3)
+    expect((await rowsOf('select cents, note from account order by id')).flat()).toEqual([6, 'LOW', 4, 'low', 6, 'LOW'])
+  })
+
+  it('keeps the order of an upsert that has a negative amount and changes another unique key', async () => {
+    const { committed, refusal, rowsOf } =
+      await open(`create table account (id varchar(9) primary key, cents int unsigned, seat int unique);
+      insert into account values ('a', 5, 1)`)
+    const [takes, leaves] = [
+      { id: 'b', cents: 1, seat: 1 },
+      { id: 'a', cents: -1, seat: 2 },
+    ]
+    const upsert = (rows: Row[]) => (shop: Database) => shop.upsertMany('account', 'id', rows, { add: ['cents'] })
+    expect(await refusal(upsert([{ id: 'a', cents: -1, seat: 1 }, takes, leaves]))).toContain('Duplicate')
+    await committed(upsert([leaves, takes]))
+    expect((await rowsOf('select cents, seat from account order by id')).flat()).toEqual([4, 2, 1, 1])
+  })
+
+  it('rounds after each amount that has more decimal places than its column', async () => {
+    const { committed, rowsOf } = await open(`create table account (id varchar(9) primary key, cents decimal(6, 2));
+      insert into account values ('a', 1), ('b', 1)`)
+    await committed((shop) => shop.addMany('account', 'id', amounts(['a', 0.004], ['a', 0.004], ['b', 0.005], ['b', 0.005])))
+    expect(await rowsOf('select concat(cents) from account order by id')).toEqual([['1.00'], ['1.02']])
+  })
+
   it('notices an update trigger that is created after the table was first used', async () => {
     const { committed, runExternal, rowsOf } = await open(
       'create table account (id varchar(9) primary key, cents int, version int default 0)',

@@ -51,6 +51,8 @@ export interface TableMetadata {
   readonly observesUpdates: boolean | 'unknown'
   /** An SQL condition that is true if the table has an update trigger now. Creating a trigger does not change `definition`. */
   readonly updateTriggerSql: string
+  /** True if the table has an insert trigger, or if the account could not see one. */
+  readonly mayHaveInsertTrigger: boolean
   /** True if the table has a key WITHOUT OVERLAPS. MariaDB refuses ON DUPLICATE KEY UPDATE on such a table. */
   readonly hasOverlapKey: boolean
   /** The output of SHOW CREATE TABLE. Null for a view, or if the account may not read the definition. */
@@ -86,7 +88,7 @@ export class TableMetadataCache {
     // and compared with this one. That detects any change made during the metadata queries below.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
     const [table] = await query(
-      `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${seesTriggersSql(isTable)} as sees_triggers from information_schema.tables t where ${where}`,
+      `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${triggerExistsSql(isTable, 'INSERT')} as has_insert_trigger, ${seesTriggersSql(isTable)} as sees_triggers from information_schema.tables t where ${where}`,
     )
     if (table === undefined && definition === null)
       throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)
@@ -127,6 +129,7 @@ export class TableMetadataCache {
       ),
       observesUpdates: Number(table['observed']) === 1 || (seesTriggers ? false : 'unknown'),
       updateTriggerSql,
+      mayHaveInsertTrigger: Number(table['has_insert_trigger']) === 1 || !seesTriggers,
       hasOverlapKey,
       definition,
     }

@@ -4,7 +4,7 @@
 export type TableCondition = (schemaColumn: string, tableColumn: string) => string
 
 /** Returns an SQL condition that is true if the table has a trigger, or a trigger for `event` if that is given. */
-export const triggerExistsSql = (isTable: TableCondition, event?: 'UPDATE'): string =>
+export const triggerExistsSql = (isTable: TableCondition, event?: 'INSERT' | 'UPDATE'): string =>
   `exists (select 1 from information_schema.triggers where ${isTable('event_object_schema', 'event_object_table')}${event === undefined ? '' : ` and event_manipulation = '${event}'`})`
 
 const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`

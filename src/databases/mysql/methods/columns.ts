@@ -7,6 +7,7 @@
  * that no row can have is written as null, which matches nothing.
  */
 import { isDate } from '../../../std/date.ts'
+import { microsecondsOf, withMicroseconds } from '../../../std/precise-dates.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { SqlValue } from '../../contract.ts'
@@ -50,8 +51,9 @@ export const kindOf = (type: string): ColumnKind =>
  * Returns the SQL literal for a value that is stored in a column or added to it. Throws 'sql-failed' if the value does
  * not suit the column's type.
  */
-export function valueLiteral(column: Column, value: SqlValue | undefined, quote: Quote): string {
+export function valueLiteral(column: Column, given: SqlValue | undefined, quote: Quote): string {
   const { kind, name } = column
+  const value = isDate(given) ? cutToScale(column, given) : given
   // `literal` handles null, and throws for values that no column accepts, such as NaN.
   if (value === null || value === undefined || (typeof value === 'number' && !Number.isFinite(value))) return literal(value, name, quote)
   switch (kind) {
@@ -102,8 +104,20 @@ export function keyLiteral(column: Column, value: SqlValue | undefined, quote: Q
   return typeof value === 'string' && column.canEncode?.(value) === false ? 'null' : text
 }
 
-/** Returns true if a key has more decimal places than its column. MySQL may round such a key, and match the row of a different key. */
-const exceedsScale = ({ scale }: Column, key: string): boolean => (/\.(\d*[1-9])/.exec(key)?.[1]?.length ?? 0) > (scale ?? 0)
+/** Drops the microseconds that the column cannot store, so that a search for a date finds the row to which the date was written. */
+function cutToScale({ scale }: Column, date: Date): Date {
+  const microseconds = microsecondsOf(date)
+  if (microseconds === 0) return date
+  return withMicroseconds(
+    new Date(date),
+    `.${String(microseconds)
+      .padStart(6, '0')
+      .slice(0, scale ?? 0)}`,
+  )
+}
+
+/** Returns true if a literal has more decimal places than its column. MySQL may round such a key, and match the row of a different key. */
+export const exceedsScale = ({ scale }: Column, text: string): boolean => (/\.(\d*[1-9])/.exec(text)?.[1]?.length ?? 0) > (scale ?? 0)
 
 /** Converts numbers, booleans and dates to strings. Returns other values unchanged. */
 function textOf(value: SqlValue, name: string): SqlValue {

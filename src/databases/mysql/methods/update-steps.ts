@@ -5,13 +5,14 @@
  * - If nothing depends on the versions in between, all rows are one step.
  * - If constraints only set bounds on a column, the server must also see the column's lowest and highest value. Amounts
  *   of one sign therefore remain one step.
- * - Any other constraint, an update trigger and system versioning must see every version.
+ * - Any other constraint, an update trigger and system versioning must see every version. So must a column that rounds
+ *   an amount.
  */
 import { matchedRows, rowsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
-import { areDistinct } from './columns.ts'
+import { areDistinct, exceedsScale } from './columns.ts'
 import { lockExisting } from './existing-rows.ts'
 import type { StatementSender } from './statement-sender.ts'
 import { type Change, changeShape, changeStatements, type Literals } from './updates.ts'
@@ -64,6 +65,7 @@ function boundedColumnsOf(table: TableMetadata, { key, changed }: Change, rows: 
     const index = key.length + nth
     const name = names[nth] as string
     if (!column.isNullable && rows.some((row) => row[index] === 'null')) return null
+    if (isAdded && column.kind === 'exact' && rows.some((row) => exceedsScale(column, row[index] as string))) return null
     const constraints = table.constraints.filter(({ columns }) => columns.includes(name))
     if (constraints.some(({ columns, isRange }) => !isRange || columns.some((other) => other !== name && names.includes(other))))
       return null

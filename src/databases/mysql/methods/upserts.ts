@@ -5,7 +5,8 @@
  * - A row conflicts on a unique key other than the upsert key. ON DUPLICATE KEY UPDATE would update the wrong row, so a
  *   guard fails the statement.
  * - An amount is not a valid value by itself, such as -30 for an UNSIGNED column. The server checks the row to insert
- *   before it looks for a duplicate.
+ *   before it looks for a duplicate. An update runs no insert trigger, so if there may be one, the rows are bisected
+ *   until only those with such amounts remain.
  * - The table has a key WITHOUT OVERLAPS, or the upsert has nothing to update and must not fire an update trigger.
  */
 import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
@@ -36,6 +37,8 @@ export async function upsert(sender: StatementSender, input: LiteralRows, plan: 
   })
   const matchesOwnKey = key.map(({ name }) => `${target}.${quoted(name)} = values(${quoted(name)})`).join(' and ')
   const guards = hasOtherKeys ? [guardAssignment(`(${matchesOwnKey}) is not true`, input)] : []
+  const amountIndexes = changed.filter(({ isAdded }) => isAdded).map(({ column }) => columnIndexOf(input, column.name))
+  const subtracts = (row: Literals): boolean => amountIndexes.some((index) => row[index]?.startsWith('-'))
   // A failed statement writes nothing, so its rows can be sent again.
   const write = async (rows: readonly Literals[]): Promise<number> => {
     const subset = { ...input, rows }
@@ -46,9 +49,9 @@ export async function upsert(sender: StatementSender, input: LiteralRows, plan: 
       return rows.length
     } catch (error) {
       if (isGuardFailure(error)) return rows.length > 1 ? bisect(rows, write) : updateThenInsert(sender, subset, plan)
-      if (refusedValueErrnos.has(errnoOf(error) ?? 0) && changed.some(({ isAdded }) => isAdded))
-        return updateThenInsert(sender, subset, plan)
-      throw error
+      if (!refusedValueErrnos.has(errnoOf(error) ?? 0) || amountIndexes.length === 0) throw error
+      const mayHaveValidRows = rows.length > 1 && !rows.every(subtracts)
+      return table.mayHaveInsertTrigger && mayHaveValidRows ? bisect(rows, write) : updateThenInsert(sender, subset, plan)
     }
   }
   let count = 0
@@ -62,7 +65,14 @@ async function bisect(rows: readonly Literals[], write: (rows: readonly Literals
   return count
 }
 
-/** Updates the rows that exist, inserts the first row of each new key, and then does the same for the rows that repeat a new key. */
+/** Returns true if an update can decide whether the write of another row is valid, for example by freeing a unique value. */
+const dependsOnOrder = ({ table }: LiteralRows, { changed }: Upsert): boolean =>
+  table.constraints.some(({ columns, isRange }) => !isRange && changed.some(({ column }) => columns.includes(column.name.toLowerCase())))
+
+/**
+ * Updates the rows that exist, inserts the first row of each new key, and then does the same for the rows that repeat a
+ * new key. If that would reorder rows whose order matters, the rows are bisected.
+ */
 async function updateThenInsert(sender: StatementSender, input: LiteralRows, plan: Upsert, isRetry = false): Promise<number> {
   const { table, target } = input
   const { key, changed } = plan
@@ -71,13 +81,16 @@ async function updateThenInsert(sender: StatementSender, input: LiteralRows, pla
   const indexes = changed.map(({ column }) => columnIndexOf(input, column.name))
   const [updates, firsts, repeats]: [Literals[], Literals[], Literals[]] = [[], [], []]
   const seen = new Set<string | undefined>()
+  let isReordered = false
   for (const [at, row] of input.rows.entries()) {
     const found = existing[at]
     if (found) updates.push([...found, ...indexes.map((index) => row[index] as string)])
     else if (seen.has(keys[at]?.join()) && !isNewKey(input, key, at)) repeats.push(row)
     else firsts.push(row)
     seen.add(keys[at]?.join())
+    isReordered ||= found ? firsts.length > 0 : repeats.length > 0 && repeats.at(-1) !== row
   }
+  if (isReordered && dependsOnOrder(input, plan)) return bisect(input.rows, (rows) => updateThenInsert(sender, { ...input, rows }, plan))
   let count = 0
   if (changed.length > 0) {
     const names = [...key, ...changed.map(({ column }) => column)].map(({ name }) => quoted(name))
