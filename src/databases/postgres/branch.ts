@@ -535,8 +535,8 @@ export class PostgresBranch implements Branch {
       const pipelined = this.#pipelined
       const ending = opensScope ? this.#scope.takeEnding() : []
       if (text === 'savepoint headrace') this.#scope.savepoint()
+      const cacheable = call === undefined || this.#scope.allowsCaching
       const around = call === undefined || this.#client !== null ? null : this.#scope.record(call, writes)
-      const cacheable = call === undefined || !this.#scope.hasOtherSchemas
       const parts = [
         ...(pipelined === null ? this.#takePreamble() : []),
         ...ending,

@@ -4,11 +4,11 @@
  * Invariants:
  * - A read never writes.
  * - A read never returns data from a server that has become read-only, because that server may lack the latest writes.
- * - A query's settings reach no other query. From its first statement that may change a setting, a query keeps one
- *   connection (`scopes/pinned-reads.ts`). Until then, each read takes any connection.
+ * - A query's settings reach no other query. See `scopes/query-scope.ts`.
+ * - A query holds no connection between its reads, so queries cannot deadlock on the pools.
  */
 import { sqlState } from '../../connections/postgres/errors.ts'
-import { noResult } from '../../connections/postgres/pipeline.ts'
+import { noResult, type PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { deadlineGraceMs, type PostgresConnection } from '../../connections/postgres/connection.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row } from '../contract.ts'
@@ -19,8 +19,10 @@ import type { Connections } from './connections.ts'
 import { transactionSettings } from './session-settings.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
-import { PinnedReads } from './scopes/pinned-reads.ts'
-import { mayChangeSettings } from './scopes/setting-statements.ts'
+import { catalogFor, nameResolutionOf, nameResolutionQuery } from './scopes/name-resolution.ts'
+import { QueryScope, type QueryScopeContext, type QuerySettings, type ScopedResult } from './scopes/query-scope.ts'
+import { SettingFunctions } from './scopes/setting-functions.ts'
+import { uncachedPart } from './system-tables/statements.ts'
 
 export interface ReaderContext {
   readonly name: string
@@ -37,6 +39,8 @@ export interface PostgresReader {
 }
 
 type CallResult = Row[] | number
+
+const rollback: PipelineStatement = { ...uncachedPart('rollback'), isAuxiliary: true }
 
 export function postgresReader({ name, connections, catalog, methods, statementTimeoutMs }: ReaderContext): PostgresReader {
   const deadlineMs = statementTimeoutMs + deadlineGraceMs
@@ -83,33 +87,65 @@ export function postgresReader({ name, connections, catalog, methods, statementT
 
   const read = async (call: MethodCall): Promise<CallResult> => (await tryToRead(call)) ?? read(call)
 
-  async function readWithRetry(call: MethodCall): Promise<CallResult> {
+  /** Runs one read after the statements of `settings`, in a transaction that is rolled back. Returns null like `send`. */
+  async function sendWith(connection: PostgresConnection, settings: QuerySettings, call: MethodCall): Promise<ScopedResult | null> {
+    const preamble = [...beginOn(connection).map(uncachedPart), ...settings.statements]
+    // The metadata of a table must be read under the settings, so they cannot be in the same message as the statement.
+    const isRaw = call.method === 'sql'
+    if (!isRaw && (await connection.read(preamble, 'read', deadlineMs)) === null) return null
+    const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalogFor(catalog, settings.resolution), connection)
+    const statement = { text, values, cacheable: false, rows, inOriginalZone }
+    const parts = [statement, nameResolutionQuery, rollback]
+    const results = await (isRaw
+      ? connection.read([...preamble, ...parts], 'read', deadlineMs)
+      : connection.sendPipeline(parts, 'read', deadlineMs))
+    if (results === null) return null
+    const [result = noResult, resolution = noResult] = results.slice(-parts.length)
+    return { result: read(result), settings: { statements: [...settings.statements, statement], resolution: nameResolutionOf(resolution) } }
+  }
+
+  async function tryToReadWith(settings: QuerySettings, call: MethodCall): Promise<ScopedResult | null> {
+    const connection = await connections.acquire()
     try {
-      return await read(call)
+      return await sendWith(connection, settings, call)
     } catch (error) {
-      if (call.method === 'sql' || !catalog.invalidateOnError(error, call.table)) throw error
-      // The cached table metadata may have been stale. Retry once with reloaded metadata.
-      return read(call)
+      await connection.rollBack(deadlineMs)
+      return throwReadError(error)
+    } finally {
+      connection.release()
     }
+  }
+
+  const readWith = async (settings: QuerySettings, call: MethodCall): Promise<ScopedResult> =>
+    (await tryToReadWith(settings, call)) ?? readWith(settings, call)
+
+  async function withRetry<T>(call: MethodCall, cache: TableMetadataCache, attempt: () => Promise<T>): Promise<T> {
+    try {
+      return await attempt()
+    } catch (error) {
+      if (call.method === 'sql' || !cache.invalidateOnError(error, call.table)) throw error
+      // The cached table metadata may have been stale. Retry once with reloaded metadata.
+      return attempt()
+    }
+  }
+
+  const context: QueryScopeContext = {
+    functions: new SettingFunctions(async (statement) => {
+      const connection = await connections.acquire()
+      try {
+        return (await connection.sendPipeline([statement], 'read', deadlineMs))[0] ?? noResult
+      } finally {
+        connection.release()
+      }
+    }),
+    read: (call) => withRetry(call, catalog, () => read(call)),
+    readWith: (settings, call) => withRetry(call, catalogFor(catalog, settings.resolution), () => readWith(settings, call)),
   }
 
   function openScope(): ReadScope {
-    let pinned: PinnedReads | null = null
-    let isOpen = true
-    const database = readerOf(async (call) => {
-      if (pinned === null && (call.method !== 'sql' || !mayChangeSettings(call.parts))) return readWithRetry(call)
-      if (!isOpen) throw new HeadraceError('transaction-closed', `The query has ended. Await every call on '${name}' before load returns.`)
-      pinned ??= new PinnedReads({ connections, catalog, deadlineMs, beginOn, statementOf })
-      return pinned.read(call).catch(throwReadError)
-    })
-    return {
-      database,
-      async close() {
-        isOpen = false
-        await pinned?.close()
-      },
-    }
+    const scope = new QueryScope(context)
+    return { database: readerOf((call) => scope.read(call)), close: async () => {} }
   }
 
-  return { reader: readerOf(readWithRetry), openScope }
+  return { reader: readerOf(context.read), openScope }
 }

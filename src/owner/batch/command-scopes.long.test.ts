@@ -230,6 +230,96 @@ describe.skipIf(noPostgres !== null).each([false, true])(`on PostgreSQL, home is
   })
 })
 
+describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostgres)}`, { timeout: 60_000 }, () => {
+  const open = async (schema: string, readersMax = 1) =>
+    migrated(postgres('shop', { url: await newDatabase('postgres'), schema, readersMax }))
+  const tenant = "select current_setting('app.tenant', true)"
+  const functions = `create table note (id int primary key); insert into note values (1);
+    create schema ann; create table ann.note (id text primary key); insert into ann.note values ('a');
+    create function set_tenant(name text) returns text language sql as $$ select set_config('app.tenant', name, false) $$;
+    create function "Log in"(name text) returns text language sql begin atomic select set_tenant(name); end`
+
+  async function load(shop: DatabaseHandle, run: (shop: ReadDatabase, nested: () => Promise<unknown>) => Promise<unknown>) {
+    const common = { input: z.null(), databases: { shop } }
+    const inner = query('inner', { ...common, load: (_, { shop }) => lastValue(shop, [tenant]) })
+    const outer = query('outer', { ...common, load: (_, { shop }): Promise<unknown> => run(shop, () => app.query(inner, null)) })
+    const unused = command('unused', { ...common, key: () => 'all', run: () => accept() })
+    const app = await startForTest(defineApp({ name: 'shop', commands: [unused], queries: [inner, outer], dataDir: temporaryFolder() }))
+    return app.query(outer, null)
+  }
+
+  it.each([
+    ["md5('ann')", null],
+    ["set_tenant('ann')", 'ann'],
+    [`"Log in" /* quoted */ ('ann')`, 'ann'],
+  ])('holds no connection between the reads of a query that calls %s', async (call, expected) => {
+    const seen = await load(await open(functions), async (shop, nested) => {
+      await lastValue(shop, [`select ${call}`])
+      return [(await nested()) || null, await lastValue(shop, [tenant])]
+    })
+    expect(seen).toEqual([null, expected])
+  })
+
+  it('runs the reads of a query in parallel if they change no setting', async () => {
+    const untilSeen = `create function until_seen(own int, other int) returns boolean language plpgsql as $$ begin
+      perform pg_advisory_lock(own);
+      while not exists (select from pg_locks where locktype = 'advisory' and objid = other) loop perform pg_sleep(0.01); end loop;
+      return true; end $$`
+    const both = (shop: ReadDatabase) => Promise.all(['71, 72', '72, 71'].map((keys) => lastValue(shop, [`select until_seen(${keys})`])))
+    expect(await load(await open(untilSeen, 2), both)).toEqual([true, true])
+  })
+
+  it("applies a query's settings in the order of its calls, except for those that failed", async () => {
+    const seen = await load(await open(functions, 2), async (shop) => {
+      await shop.sql`select set_tenant('bob'), 1 / 0`.catch(() => null)
+      const [before, , during, , rows] = await Promise.all([
+        lastValue(shop, [tenant]),
+        shop.sql`select set_tenant('ann')`,
+        lastValue(shop, [tenant]),
+        shop.sql`set local search_path = ann`,
+        shop.selectIn('note', 'id', ['a']),
+      ])
+      return [before || null, during, rows]
+    })
+    expect(seen).toEqual([null, 'ann', [{ id: 'a' }]])
+  })
+
+  it.each([
+    ["execute format('set app.tenant = %L', 'ann')", 'app.tenant'],
+    ['set search_path = ann, public', 'search_path'],
+    ["set time zone 'CET'", 'timezone'],
+    ["if true then set work_mem to '9MB'; end if", 'work_mem'],
+  ])('undoes a trigger that runs %s', async (statement, name) => {
+    const { batch } = await openShop(
+      await open(`create table login (id int);
+        create function log_in() returns trigger language plpgsql as $$ begin ${statement}; return new; end $$;
+        create trigger log_in after insert on login for each row execute function log_in()`),
+    )
+    const get = [`select coalesce(current_setting('${name}', true), '')`]
+    const [before, , after] = await batch('run', get, [['login', { id: 1 }]], get)
+    expect([after, ...(await batch('run', get))]).toEqual([before, before])
+  })
+
+  it('reads a literal timestamp in the time zone of each command', async () => {
+    const { submit } = await openShop(await open('select 1'))
+    const hours = []
+    for (const zone of ['UTC', 'UTC', 'Asia/Tokyo', 'Asia/Tokyo', 'Europe/Berlin', 'UTC'])
+      hours.push(
+        await submit('run', [`set local timezone = '${zone}'`, "select extract(epoch from timestamptz '1970-01-01 09:00')::int / 3600"]),
+      )
+    expect(hours).toEqual([9, 9, 0, 0, 8, 9])
+  })
+
+  it('keeps an immediate constraint immediate after a function has deferred it', async () => {
+    const { batch } = await openShop(
+      await open(`${family.replace('initially deferred', 'initially immediate')};
+        create function defer_all() returns int language plpgsql as $$ begin set constraints all deferred; return 1; end $$`),
+    )
+    const childFirst = ['insert into child values (1, 1)', 'insert into parent values (1)']
+    expect(await batch('run', ['select defer_all()'], childFirst, ['select defer_all()', ...childFirst])).toEqual([1, 'no-parent', null])
+  })
+})
+
 const noPooler = noPostgres ?? serverMissing('pgbouncer')
 it.skipIf(noPooler !== null)(`leaves no setting in the session of a pooler${skipSuffix(noPooler)}`, { timeout: 60_000 }, async () => {
   const url = await newDatabase('postgres')

@@ -11,7 +11,7 @@ import type { MethodCall } from '../../sql/database-method-calls.ts'
 import { cachedPart } from '../system-tables/statements.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
-import { mayChangeSettings } from './setting-statements.ts'
+import { isSettingStatement, mayChangeSettings } from './setting-statements.ts'
 import type { TriggerSummary } from './trigger-summary.ts'
 
 /** A statement whose result the sender must pass to `onResult`. */
@@ -51,7 +51,9 @@ export class CommandScope {
   /** The role and the search path after the scope's last statement that may have changed them. Otherwise null. */
   resolution: NameResolution | null = null
   readonly #context: ScopeContext
-  #usualSchemas: string | null = null
+  #usualParserSettings: string | null = null
+  /** The number of the scope's setting statements whose effect the server has not reported yet. */
+  #unreported = 0
   #hasAskedForTriggers = false
   #writes: MethodCall[] = []
   #changesSettings = false
@@ -62,9 +64,9 @@ export class CommandScope {
     this.#context = context
   }
 
-  /** True if a table's name may refer to another table than it does in the connection's prepared statements. */
-  get hasOtherSchemas(): boolean {
-    return this.resolution !== null && this.resolution.schemas !== this.#usualSchemas
+  /** False if a table's name or a literal timestamp may mean something else than in the connection's prepared statements. */
+  get allowsCaching(): boolean {
+    return this.#unreported === 0 && (this.resolution === null || this.resolution.parserSettings === this.#usualParserSettings)
   }
 
   /** True if the scope wrote a table whose constraints may give another result for several commands than for each command. */
@@ -88,13 +90,17 @@ export class CommandScope {
     if (call.method !== 'sql') return { before, after: none }
     const undoesSettings = this.#changesSettings && call.orm?.savepoint === 'rollback'
     if (!undoesSettings && !mayChangeSettings(call.parts)) return { before, after: none }
-    if (this.#usualSchemas === null && !this.#changesSettings)
-      before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usualSchemas = nameResolutionOf(result).schemas) })
+    if (this.#usualParserSettings === null && !this.#changesSettings)
+      before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usualParserSettings = nameResolutionOf(result).parserSettings) })
     this.#changesSettings = true
+    const unreported = isSettingStatement(call.parts) ? 1 : 0
+    this.#unreported += unreported
     const scopeWrites = this.#writes
     const onResult = (result: Result): void => {
       // Ignore a result that arrives after the next scope has begun.
-      if (this.#writes === scopeWrites && !this.#hasEnded) this.resolution = nameResolutionOf(result)
+      if (this.#writes !== scopeWrites || this.#hasEnded) return
+      this.resolution = nameResolutionOf(result)
+      this.#unreported -= unreported
     }
     return { before, after: [{ ...nameResolutionQuery, onResult }] }
   }
@@ -124,6 +130,7 @@ export class CommandScope {
 
   #clear(): void {
     this.#writes = []
+    this.#unreported = 0
     this.#changesSettings = false
     this.#hasEnded = false
     this.resolution = null
@@ -132,10 +139,7 @@ export class CommandScope {
   /** If the scope has ended, returns the statements that must precede any further statement, and starts a new scope. */
   takeEnding(): readonly PipelineStatement[] {
     if (!this.#hasEnded) return none
-    const { hasDeferred, hasImmediate } = this.#context.triggers
-    const restore = this.#restoreParts()
-    const parts =
-      hasDeferred && this.#writes.length > 0 ? [checkAll, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])] : restore
+    const parts = this.#endingParts()
     this.#clear()
     return parts.map((part) => ({ ...part, phase: 'statement' }))
   }
@@ -144,6 +148,15 @@ export class CommandScope {
   finalParts(): readonly PipelineStatement[] {
     const restore = this.#restoreParts()
     return restore.length === 0 ? none : [checkAll, ...restore]
+  }
+
+  #endingParts(): readonly PipelineStatement[] {
+    const { hasDeferred, hasImmediate } = this.#context.triggers
+    const restore = this.#restoreParts()
+    if (this.#writes.length === 0) return restore
+    if (hasDeferred) return [checkAll, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])]
+    // Whatever may have changed a setting may also have run SET CONSTRAINTS.
+    return hasImmediate && restore.length > 0 ? [checkAll, ...restore] : restore
   }
 
   #restoreParts(): readonly PipelineStatement[] {

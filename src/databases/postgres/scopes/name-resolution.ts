@@ -8,10 +8,13 @@ import { TableMetadataCache } from '../catalog/table-metadata.ts'
 export interface NameResolution {
   readonly role: string
   readonly schemas: string
+  /** The settings that a prepared statement depends on. Its names and literals are resolved when it is parsed. */
+  readonly parserSettings: string
 }
 
 export const nameResolutionQuery: PipelineStatement = {
-  text: 'select current_user::text as role, pg_catalog.current_schemas(false)::text as schemas',
+  text: `select current_user::text as role, pg_catalog.current_schemas(false)::text as schemas,
+  concat_ws(' ', pg_catalog.current_schemas(false), current_setting('timezone'), current_setting('datestyle'), current_setting('intervalstyle')) as parser_settings`,
   values: [],
   cacheable: true,
   rows: true,
@@ -21,6 +24,7 @@ export const nameResolutionQuery: PipelineStatement = {
 export const nameResolutionOf = ({ rows: [row] }: Result): NameResolution => ({
   role: String(row?.['role']),
   schemas: String(row?.['schemas']),
+  parserSettings: String(row?.['parser_settings']),
 })
 
 /** The maximum number of metadata caches per database. The oldest cache is dropped first. */

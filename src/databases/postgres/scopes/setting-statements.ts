@@ -13,11 +13,31 @@ const harmlessCalls = functionCallPattern(
 const insertTarget = /\binsert\s+into\s+(?:"[^"]*"|[\w$.])+(?:\s+as\s+(?:"[^"]*"|\w+))?\s*\(/gi
 const anyCall = /([\w"\u0080-\uffff]\$*|\*\/|--.*\n)\s*\(/
 
+const namedCall = /(?:"([^"]+)"|(?<![\w$\u0080-\uffff])([\w$\u0080-\uffff]+))(?:\s|--.*\n|\/\*(?:(?!\*\/)[\s\S])*\*\/)*\(/g
+
+/**
+ * A SQL literal with a regular expression for the source of a function that changes a setting. SET counts only at the
+ * start of a statement or of a string, because it is also a part of UPDATE.
+ */
+export const settingSourcePattern = String.raw`$re$set_config|update\s+(pg_catalog\.)?pg_settings|(^|[;'$]|\*/|--[^\n]*\n|\m(begin|then|else|loop))\s*(re)?set\s$re$`
+
+const withoutHarmlessCalls = (text: string): string => text.replace(insertTarget, ',').replace(harmlessCalls, ',')
+
+/** Returns true if the statement can change a setting without calling a function of the app. */
+export function isSettingStatement(parts: readonly string[]): boolean {
+  const text = parts.join('?')
+  return /^(?:set|reset|do|call)\b/i.test(text.slice(firstWordIndex(text))) || /pg_settings|set_config/i.test(text)
+}
+
 /** Returns false only if the text shows that the statement itself changes no setting. A trigger may still change one. */
 export function mayChangeSettings(parts: readonly string[]): boolean {
   if (isCatalogQuery(parts)) return false
   const text = parts.join('?')
-  const statement = text.slice(firstWordIndex(text))
-  if (/^(?:set|reset|do|call)\b/i.test(statement) || statement.includes('pg_settings')) return true
-  return anyCall.test(statement.replace(insertTarget, ',').replace(harmlessCalls, ','))
+  return isSettingStatement(parts) || anyCall.test(withoutHarmlessCalls(text.slice(firstWordIndex(text))))
+}
+
+/** Returns the names that precede a parenthesis and are not known to be harmless, without their schemas. */
+export function calledFunctions(parts: readonly string[]): string[] {
+  const calls = withoutHarmlessCalls(parts.join('?')).matchAll(namedCall)
+  return [...new Set(Array.from(calls, ([, quoted, plain = '']) => quoted ?? plain.replace(/[A-Z]+/g, (upper) => upper.toLowerCase())))]
 }

@@ -4,13 +4,14 @@
  * write, so a migration is noticed within `maxAgeMs`.
  */
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+import { settingSourcePattern } from './setting-statements.ts'
 
 const maxAgeMs = 5_000
 
 const summaryQuery: PipelineStatement = {
-  text: String.raw`select coalesce(bool_or(tginitdeferred), false) as has_deferred,
+  text: `select coalesce(bool_or(tginitdeferred), false) as has_deferred,
   coalesce(bool_or(tgdeferrable and not tginitdeferred), false) as has_immediate,
-  case when bool_or(not tgisinternal) then exists (select from pg_proc where oid >= 16384 and prosrc ~* $$set_config|\mset\s+(local|session|role)\M$$)
+  case when bool_or(not tgisinternal) then exists (select from pg_proc where oid >= 16384 and prosrc ~* ${settingSourcePattern})
     else false end as changes_settings,
   json_agg((select lower(relname) from pg_class where oid = tgrelid))
     filter (where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0))::text as checked_tables
