@@ -137,7 +137,9 @@ describe.skipIf(missing !== null)(`PostgreSQL${missing === null ? '' : ` (skippe
     await byHand(url, "insert into account values ('Ann', 0)")
     expect(await write()).toBe(1)
     await byHand(url, 'alter table account alter mail type text collate folded; alter table price alter amount type numeric(9, 2)')
-    await expect(write()).rejects.toMatchObject({ code: 'sql-conflict', retryable: true })
+    // Each changed table costs one retry.
+    for (const change of ['definition', 'collation'])
+      await expect(write()).rejects.toMatchObject({ code: 'sql-conflict', retryable: true, message: expect.stringContaining(change) })
     expect(await write()).toBe(2)
     expect(await participant.reader.sql`select n from account`).toEqual([{ n: 12 }])
     expect(await participant.reader.sql`select n from price order by amount`).toEqual([{ n: 2 }, { n: 1 }, { n: 1 }])
