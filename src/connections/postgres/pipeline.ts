@@ -38,7 +38,7 @@ export interface PipelineStatement {
    * whose parameter types are inferred from columns. A pipeline contains at most one such statement.
    */
   readonly locks?: object | undefined
-  /** True if the statement runs in the session's original time zone, and not in UTC. A pipeline contains at most one such statement. */
+  /** True if the statement runs in the session's original time zone, and not in UTC. */
   readonly inOriginalZone?: boolean | undefined
   /** True for a helper statement that is appended to a pipeline. Error messages quote the preceding statement instead of the helper. */
   readonly isAuxiliary?: true

@@ -15,8 +15,8 @@ const lookupSql = String.raw`with recursive reached (root, name) as (
   union select root, coalesce(found[1], lower(found[2]))::name from reached join pg_proc p on proname = name,
     regexp_matches(${source}, '(?:"([^"]+)"|(\w+))\s*\(', 'g') as found
 )
-select distinct root from reached join pg_proc p on proname = name
-where ${source} ~* ${settingSourcePattern} or (prolang in (12, 13) and provolatile = 'v' and proname ~ '^set_')`
+select root from reached join pg_proc p on proname = name group by root
+having bool_or(${source} ~* ${settingSourcePattern} or (prolang in (12, 13) and provolatile = 'v' and proname ~ '^set_'))`
 
 interface Lookup {
   readonly startedAt: number
