@@ -9,6 +9,7 @@ import type { SqlCall } from '../../sql/database-method-calls.ts'
 import { isList, partsForArrays } from '../../sql/list-parameters.ts'
 import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
+import { isLockStatement } from '../scopes/setting-statements.ts'
 import { arrayOf, parserOf, toParameter } from './values.ts'
 
 const refusedWord =
@@ -36,7 +37,7 @@ export function rawStatement(call: SqlCall, database: string): RawStatement {
       return isList(value) ? arrayOf(value, where) : toParameter(value, where)
     }),
     rows: 'text',
-    inOriginalZone: orm !== undefined && orm.savepoint === undefined,
+    inOriginalZone: orm !== undefined && orm.savepoint === undefined && !isLockStatement(call.parts),
     read(result) {
       const textResult = result as unknown as PostgresOrmResult
       if (orm === undefined) return parseRows(textResult)

@@ -11,7 +11,7 @@ import type { MethodCall } from '../../sql/database-method-calls.ts'
 import { cachedPart } from '../system-tables/statements.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
-import { isSettingStatement, mayChangeSettings } from './setting-statements.ts'
+import { isLockStatement, isSettingStatement, mayChangeSettings } from './setting-statements.ts'
 import type { TriggerSummary } from './trigger-summary.ts'
 
 /** A statement whose result the sender must pass to `onResult`. */
@@ -80,7 +80,7 @@ export class CommandScope {
   record(call: MethodCall, writes: boolean): Surrounding {
     const { triggers } = this.#context
     const before: ObservedStatement[] = []
-    if (call.method === 'sql' && isCatalogQuery(call.parts)) return { before, after: none }
+    if (call.method === 'sql' && (isCatalogQuery(call.parts) || isLockStatement(call.parts))) return { before, after: none }
     if (writes) {
       this.#writes.push(call)
       const query = this.#hasAskedForTriggers ? null : triggers.dueQuery

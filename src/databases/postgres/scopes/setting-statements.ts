@@ -41,3 +41,9 @@ export function calledFunctions(parts: readonly string[]): string[] {
   const calls = withoutHarmlessCalls(parts.join('?')).matchAll(namedCall)
   return [...new Set(Array.from(calls, ([, quoted, plain = '']) => quoted ?? plain.replace(/[A-Z]+/g, (upper) => upper.toLowerCase())))]
 }
+
+/**
+ * Returns true for LOCK TABLE. No query of Headrace may precede that statement, because above READ COMMITTED the first
+ * query takes the transaction's snapshot.
+ */
+export const isLockStatement = ([first = '']: readonly string[]): boolean => /^lock\b/i.test(first.slice(firstWordIndex(first)))
