@@ -359,6 +359,7 @@ describe.skipIf(missing !== null)(`TLS settings in a URL${missing === null ? '' 
         key: () => 'k',
         databases: { store },
         retries: 0,
+        timeoutMs: 20_000,
         run: async ({ databases }) => accept((await databases.store.sql`select 1 as one`).length),
       })
       const dataDir = temporaryFolder()

@@ -30,6 +30,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     indexes: key === null ? [] : [` USING btree (${key})`],
     foreignKeys: [],
     cascades: false,
+    deferred: null,
     sideEffects: null,
   }
 }
