@@ -39,8 +39,10 @@ function compared(title: string, openingOf: (checkout: Checkout) => ContenderFac
   })
 }
 
-function withTables(engine: 'headraceOnSqlite' | 'headraceOnPostgres', connections: number): (checkout: Checkout) => ContenderFactory {
-  return ({ contenders, workloads }) => contenders[engine](workloads.shop(1))('/commands/order.tables', connections, 3)
+/** `form` is the form of the handler: 'tables', 'decide' or 'databases'. */
+function orders(engine: 'headraceOnSqlite' | 'headraceOnPostgres', connections: number, form = 'tables') {
+  return ({ contenders, workloads }: Checkout): ContenderFactory =>
+    contenders[engine](workloads.shop(1))(`/commands/order.${form}`, connections, 3)
 }
 
 function onThreeFiles({ child: { startNode, endChild } }: Checkout): ContenderFactory {
@@ -57,9 +59,12 @@ function onThreeFiles({ child: { startNode, endChild } }: Checkout): ContenderFa
 
 export default bench('builds', {
   comparisons: [
-    compared('SQLite, 64 connections', withTables('headraceOnSqlite', 64)),
-    compared('PostgreSQL, 64 connections', withTables('headraceOnPostgres', 64)),
-    compared('PostgreSQL, 256 connections', withTables('headraceOnPostgres', 256)),
+    compared('SQLite, 64 connections', orders('headraceOnSqlite', 64)),
+    compared('PostgreSQL, 64 connections', orders('headraceOnPostgres', 64)),
+    compared('PostgreSQL, 256 connections', orders('headraceOnPostgres', 256)),
+    compared('PostgreSQL, load, decide and save', orders('headraceOnPostgres', 64, 'decide')),
+    compared('PostgreSQL, run with databases', orders('headraceOnPostgres', 64, 'databases')),
+    compared('SQLite, run with databases', orders('headraceOnSqlite', 64, 'databases')),
     compared('three SQLite files, 64 connections', onThreeFiles),
   ],
 })
