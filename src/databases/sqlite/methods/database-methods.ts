@@ -138,7 +138,9 @@ export class DatabaseMethods {
   #sql(call: SqlCall): PackedRows {
     if (call.orm === undefined) {
       const { columns, rows } = this.#runSql(call)
-      return { columns: distinctNames(columns.map(({ name }) => name)), values: rows.flat(), isUniform: true }
+      const values: SqlValue[] = []
+      for (const row of rows) for (const value of row) values.push(value)
+      return { columns: distinctNames(columns.map(({ name }) => name)), values, isUniform: true }
     }
     const orm = ormOptionsFor('sqlite', call.orm, this.#name)
     try {

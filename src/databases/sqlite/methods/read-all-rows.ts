@@ -55,15 +55,16 @@ export function exactRows(database: DatabaseSyncInstance, statement: StatementSy
   }
   statement.setReadBigInts(true)
   try {
-    const rows = allRows(database, statement, parameters) as Record<string, SqlValue>[]
-    for (const row of rows) for (const [column, value] of Object.entries(row)) row[column] = narrowInteger(value)
+    const rows = allRows(database, statement, parameters) as Record<string | number, SqlValue>[]
+    for (const row of rows)
+      for (const column of Array.isArray(row) ? row.keys() : Object.keys(row)) row[column] = narrowInteger(row[column] as SqlValue)
     return rows
   } finally {
     statement.setReadBigInts(false)
   }
 }
 
-export const isRead = (statement: StatementSyncInstance): boolean => /^\s*(select|values)\b/i.test(statement.sourceSQL)
+const isRead = (statement: StatementSyncInstance): boolean => /^\s*(select|values)\b/i.test(statement.sourceSQL)
 
 export const isSafe = (value: bigint): boolean => value <= BigInt(Number.MAX_SAFE_INTEGER) && value >= BigInt(Number.MIN_SAFE_INTEGER)
 
