@@ -260,6 +260,15 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     expect(seen).toEqual([null, expected])
   })
 
+  it('does not run a function again that only tunes its own execution', async () => {
+    const report = `create function report() returns int language plpgsql as $$ begin set local work_mem = '71MB'; return 1; end $$`
+    const seen = await load(await open(report), async (shop) => {
+      await lastValue(shop, ['select report()'])
+      return lastValue(shop, ["select current_setting('work_mem')"])
+    })
+    expect(seen).toBe('4MB')
+  })
+
   it('runs the reads of a query in parallel if they change no setting', async () => {
     const untilSeen = `create function until_seen(own int, other int) returns boolean language plpgsql as $$ begin
       perform pg_advisory_lock(own);

@@ -10,13 +10,16 @@ const namesMax = 1_000
 
 /** `prosrc` is empty for a body in standard SQL. A function in C has no source, so only its name can tell. */
 const source = "case when p.oid < 16384 then '' when prosrc = '' then pg_get_functiondef(p.oid) else prosrc end"
+/** A setting that only tunes execution cannot change what a later read returns, so its function need not run again. */
+const tuning = String.raw`'\m(re)?set\s+(local\s+)?(work_mem|enable_\w+|jit\w*|\w+_cost|\w+_timeout|max_parallel_\w+|plan_cache_mode)\M'`
 const lookupSql = String.raw`with recursive reached (root, name) as (
   select root, root::name collate "C" from unnest(array(select json_array_elements_text($1::json))) as root
   union select root, coalesce(found[1], lower(found[2]))::name from reached join pg_proc p on proname = name,
     regexp_matches(${source}, '(?:"([^"]+)"|(\w+))\s*\(', 'g') as found
 )
 select root from reached join pg_proc p on proname = name group by root
-having bool_or(${source} ~* ${settingSourcePattern} or (prolang in (12, 13) and provolatile = 'v' and proname ~ '^set_'))`
+having bool_or(regexp_replace(${source}, ${tuning}, '', 'gi') ~* ${settingSourcePattern}
+  or (prolang in (12, 13) and provolatile = 'v' and proname ~ '^set_'))`
 
 interface Lookup {
   readonly startedAt: number
