@@ -1,14 +1,12 @@
 /** Tests checks, triggers and periods under the database methods on MySQL and MariaDB. */
-import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { onlyOn, serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { accept, table } from '../../index.ts'
 import { codeOf } from '../../testing/assertions.ts'
-import { testSeed } from '../../testing/random-seed.ts'
 import type { Database, Row } from '../contract.ts'
-import { newGid } from '../test-support/engines.ts'
+import { rowOrderConformance } from '../test-support/row-order-conformance.ts'
 import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
 
 const missing = serverMissing('mariadb')
@@ -18,43 +16,21 @@ const counting = 'create trigger counting before update on account for each row 
 
 describe.skipIf(missing !== null)(`values on MariaDB${skipSuffix(missing)}`, () => {
   valueConformance('mariadb')
+  rowOrderConformance('mariadb')
 
-  it.each([
-    ['UNSIGNED', 'cents int unsigned', ''],
-    ['a range', 'cents decimal(6, 1) check (cents between 0 and 12)', ''],
-    ['a check on a generated column', 'cents int, twice int as (cents * 2) stored check (twice >= 0)', ''],
-    ['an update trigger', 'cents int unsigned', counting],
-  ])('gives one call the result of its rows one at a time, under %s', async (_, columns, trigger) => {
-    const { participant } = await open(`create table account (id varchar(9) collate utf8mb4_unicode_ci primary key, note int,
-      version int default 0, ${columns}); insert into account (id, cents) values ('a', 5), ('b', 0); ${trigger}`)
-    const calls: ((shop: Database, rows: Row[]) => Promise<number>)[] = [
-      (shop, rows) => shop.addMany('account', 'id', rows),
-      (shop, rows) => shop.updateMany('account', 'id', rows),
-      (shop, rows) => shop.upsertMany('account', 'id', rows, { add: ['cents'] }),
-      (shop, rows) => shop.insertMany('account', rows, ignore),
-    ]
-    const resultOf = async (call: (typeof calls)[number], lists: Row[][]): Promise<unknown> => {
-      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 20_000 })
-      try {
-        let count = 0
-        for (const rows of lists) count += await call(branch.database, rows)
-        return [count, await branch.database.sql`select * from account order by id`]
-      } catch (error) {
-        return await codeOf(Promise.reject(error))
-      } finally {
-        await branch.abort()
-      }
-    }
-    const row = fc.record({ id: fc.constantFrom('a', 'a', 'ä', 'b', 'c', 'Ç'), cents: fc.integer({ min: -4, max: 6 }), note: fc.nat(9) })
-    await fc.assert(
-      fc.asyncProperty(fc.constantFrom(...calls), fc.array(row, { minLength: 2, maxLength: 7 }), async (call, given) => {
-        // The values of a row that is skipped after a lookup are not checked, so inserts get valid values.
-        const rows = given.map((each) => ({ ...each, cents: call === calls[3] ? Math.abs(each.cents) : each.cents }))
-        const oneByOne = rows.map((each) => [each])
-        expect(await resultOf(call, [rows])).toEqual(await resultOf(call, oneByOne))
-      }),
-      { seed: testSeed, numRuns: 80 },
-    )
+  it('keeps the order of a repeated key and another spelling of that key', async () => {
+    const { committed, rowsOf } =
+      await open(`create table account (id varchar(9) collate utf8mb4_unicode_ci primary key, cents int unsigned,
+      seat int unique, note int, version int); ${counting}; insert into account (id, cents, seat) values ('a', 5, 1)`)
+    const rows = amounts(['Ç', 1], ['Ç', 0], ['c', -1], ['a', 0]).map((row, note) => ({ ...row, note }))
+    expect(await committed((shop) => shop.upsertMany('account', 'id', rows, { add: ['cents'] }))).toBe(4)
+    const seats = ['D', 'D', 'd'].map((id, at) => ({ id, seat: at + 1 }))
+    expect(await committed((shop) => shop.insertMany('account', seats, ignore))).toBe(1)
+    expect(await rowsOf('select id, seat, note from account order by id')).toEqual([
+      ['a', 1, 3],
+      ['Ç', null, 2],
+      ['D', 2, null],
+    ])
   })
 
   it('updates a hot row once for amounts of one sign, and at most three times for mixed signs', async () => {

@@ -125,46 +125,71 @@ async function insertMissing(sender: StatementSender, input: LiteralRows, isSepa
   // existing row exclusively.
   const tail = table.hasOverlapKey ? '' : ` on duplicate key update ${guardAssignment('1', input)}`
   const rowsAt = (indexes: readonly number[]): Literals[] => indexes.map((at) => input.rows[at] as Literals)
+  const keys = table.uniqueKeys
+    .map((key) => key.split(','))
+    .filter((key) => key.every((name) => columnIndexOf(input, name) >= 0))
+    .map((key) => key.map((name) => table.columns.get(name) as Column))
   const inserted = new Map<number, Result>()
-  const write = async (indexes: readonly number[]): Promise<void> => {
+  /** Inserts all the rows, or returns false and inserts none if one of them is a duplicate. */
+  const tryInsert = async (indexes: readonly number[]): Promise<boolean> => {
     const texts = (isSeparate ? rowsAt(indexes).map((row) => [row]) : [rowsAt(indexes)]).map((rows) => `${head} ${valuesOf(rows)}${tail}`)
     const savepoint = texts.length > 1 ? ['savepoint headrace_rows'] : []
     try {
       const results = (await sender.send(table, [...savepoint, ...texts], head)).slice(savepoint.length)
       for (const [nth, at] of indexes.entries()) inserted.set(at, results[isSeparate ? nth : 0] as Result)
+      return true
     } catch (error) {
       if (!(table.hasOverlapKey ? errnoOf(error) === errno.duplicateKey : isGuardFailure(error))) throw error
       if (savepoint.length > 0) await sender.send(table, ['rollback to savepoint headrace_rows'], head)
-      if (indexes.length > 1) for (const half of halvesOf(indexes)) await write(half)
+      return false
     }
   }
-  const keys = table.uniqueKeys
-    .map((key) => key.split(','))
-    .filter((key) => key.every((name) => columnIndexOf(input, name) >= 0))
-    .map((key) => key.map((name) => table.columns.get(name) as Column))
-  for (let pending = [...input.rows.keys()]; pending.length > 0; ) {
-    const repeats = new Set<number>()
+  const write = async (indexes: readonly number[]): Promise<void> => {
+    let missing = indexes
     for (const key of keys) {
-      if (pending.length < 2) break
-      const stored = storedKeysOf({ ...input, rows: rowsAt(pending) }, key)
-      const existing = await lockExisting(sender, input, key, stored)
-      const seen = new Set<string>()
-      for (const [nth, each] of stored.entries()) {
-        // A row that repeats a key waits for the next round, whose lookup shows whether the first row was inserted.
-        if (seen.has(each.join()) && !isNewKey(input, key, pending[nth] as number)) repeats.add(pending[nth] as number)
-        seen.add(each.join())
-      }
-      pending = pending.filter((_, nth) => existing[nth] === null)
+      if (missing.length < 2) break
+      const existing = await lockExisting(sender, input, key, storedKeysOf({ ...input, rows: rowsAt(missing) }, key))
+      missing = missing.filter((_, nth) => existing[nth] === null)
     }
-    const firsts = pending.filter((at) => !repeats.has(at))
-    for (const { length } of sender.chunks(rowsAt(firsts))) await write(firsts.splice(0, length))
-    pending = pending.filter((at) => repeats.has(at))
+    if (missing.length === 0) return
+    const { firsts, repeats } = separateRepeats(input, keys, missing)
+    // The repeats are looked up again, because a trigger may have given their first row another key.
+    if (await tryInsert(firsts)) await write(repeats)
+    else if (missing.length > 1) for (const half of halvesOf(missing)) await write(half)
   }
+  const pending = [...input.rows.keys()]
+  for (const { length } of sender.chunks(input.rows)) await write(pending.splice(0, length))
   return inserted
 }
 
+/**
+ * Separates the rows at `indexes` into first rows, and repeats that have one of the `keys` of an earlier first row.
+ *
+ * The repeats may be written last only if all first rows are inserted. The server may treat two first rows as
+ * duplicates, for example if they spell a key differently. The caller must then write all rows in their given order.
+ */
+export function separateRepeats(
+  input: LiteralRows,
+  keys: readonly (readonly Column[])[],
+  indexes: readonly number[],
+): { readonly firsts: number[]; readonly repeats: number[] } {
+  const rows = indexes.map((at) => input.rows[at] as Literals)
+  const storedKeys = keys.map((key) => storedKeysOf({ ...input, rows }, key))
+  const [firsts, repeats]: [number[], number[]] = [[], []]
+  const taken = new Set<string>()
+  for (const [nth, at] of indexes.entries()) {
+    const ids = keys.flatMap((key, keyIndex) => (isNewKey(input, key, at) ? [] : [`${keyIndex} ${storedKeys[keyIndex]?.[nth]?.join()}`]))
+    if (ids.some((id) => taken.has(id))) repeats.push(at)
+    else {
+      firsts.push(at)
+      for (const id of ids) taken.add(id)
+    }
+  }
+  return { firsts, repeats }
+}
+
 /** Returns true if a row's key can equal no other key, because it contains null or leaves its value to AUTO_INCREMENT. */
-export function isNewKey(input: LiteralRows, key: readonly Column[], at: number): boolean {
+function isNewKey(input: LiteralRows, key: readonly Column[], at: number): boolean {
   return key.some(({ name }) => {
     const value = input.rows[at]?.[columnIndexOf(input, name)]
     return value === 'null' || (value === '0' && name.toLowerCase() === input.table.autoIncrement)

@@ -12,7 +12,15 @@
 import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
 import { quoted } from '../catalog/table-metadata.ts'
 import { lockExisting, storedKeysOf } from './existing-rows.ts'
-import { allowsNoopUpdate, guardAssignment, halvesOf, insert, insertIgnoringDuplicates, isGuardFailure, isNewKey } from './inserts.ts'
+import {
+  allowsNoopUpdate,
+  guardAssignment,
+  halvesOf,
+  insert,
+  insertIgnoringDuplicates,
+  isGuardFailure,
+  separateRepeats,
+} from './inserts.ts'
 import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
 import { update } from './update-steps.ts'
 import type { Change, Literals } from './updates.ts'
@@ -29,7 +37,7 @@ export async function upsert(sender: StatementSender, input: LiteralRows, plan: 
   const { key, changed } = plan
   const hasOtherKeys = table.uniqueIndexCount > 1
   if (changed.length === 0 && !hasOtherKeys && !table.hasOverlapKey) return insertIgnoringDuplicates(sender, input)
-  if (table.hasOverlapKey || (changed.length === 0 && !allowsNoopUpdate(table))) return updateThenInsert(sender, input, plan)
+  const needsLookup = table.hasOverlapKey || (changed.length === 0 && !allowsNoopUpdate(table))
 
   const assignments = changed.map(({ column, isAdded }) => {
     const name = quoted(column.name)
@@ -42,6 +50,7 @@ export async function upsert(sender: StatementSender, input: LiteralRows, plan: 
   // A failed statement writes nothing, so its rows can be sent again.
   const write = async (rows: readonly Literals[]): Promise<number> => {
     const subset = { ...input, rows }
+    if (needsLookup) return updateThenInsert(sender, subset, plan)
     try {
       if (changed.length === 0) return await insertIgnoringDuplicates(sender, subset, guards)
       await insert(sender, subset, [...guards, ...assignments])
@@ -71,41 +80,38 @@ const dependsOnOrder = ({ table }: LiteralRows, { changed }: Upsert): boolean =>
 
 /**
  * Updates the rows that exist, inserts the first row of each new key, and then does the same for the rows that repeat a
- * new key. If that would reorder rows whose order matters, the rows are bisected.
+ * new key. If that would reorder rows whose order matters, the rows are bisected. The rows must fit into one statement.
  */
 async function updateThenInsert(sender: StatementSender, input: LiteralRows, plan: Upsert, isRetry = false): Promise<number> {
   const { table, target } = input
   const { key, changed } = plan
-  const keys = storedKeysOf(input, key)
-  const existing = await lockExisting(sender, input, key, keys)
+  const existing = await lockExisting(sender, input, key, storedKeysOf(input, key))
   const indexes = changed.map(({ column }) => columnIndexOf(input, column.name))
-  const [updates, firsts, repeats]: [Literals[], Literals[], Literals[]] = [[], [], []]
-  const seen = new Set<string | undefined>()
-  let isReordered = false
-  for (const [at, row] of input.rows.entries()) {
-    const found = existing[at]
-    if (found) updates.push([...found, ...indexes.map((index) => row[index] as string)])
-    else if (seen.has(keys[at]?.join()) && !isNewKey(input, key, at)) repeats.push(row)
-    else firsts.push(row)
-    seen.add(keys[at]?.join())
-    isReordered ||= found ? firsts.length > 0 : repeats.length > 0 && repeats.at(-1) !== row
+  const rowsAt = (places: readonly number[]): Literals[] => places.map((at) => input.rows[at] as Literals)
+  const inHalves = (rows: readonly Literals[]): Promise<number> =>
+    bisect(rows, (half) => updateThenInsert(sender, { ...input, rows: half }, plan))
+  const found = [...existing.keys()].filter((at) => existing[at] !== null)
+  const missing = [...existing.keys()].filter((at) => existing[at] === null)
+  const { firsts, repeats } = separateRepeats(input, [key], missing)
+  const isReordered = [...found, ...firsts, ...repeats].some((at, nth) => at !== nth)
+  if (isReordered && dependsOnOrder(input, plan)) return inHalves(input.rows)
+
+  const updates =
+    changed.length === 0
+      ? []
+      : found.map((at) => [...(existing[at] as Literals), ...indexes.map((index) => input.rows[at]?.[index] as string)])
+  const names = [...key, ...changed.map(({ column }) => column)].map(({ name }) => quoted(name))
+  await update(sender, table, { ...plan, target, names, mariadb: sender.mariadb }, updates)
+  try {
+    await insert(sender, { ...input, rows: rowsAt(firsts) })
+  } catch (error) {
+    // Two spellings of a new key may be the same key, and another session may have inserted a row since the lookup.
+    const isDuplicate = errnoOf(error) === errno.duplicateKey
+    if (missing.length > 1 && (isDuplicate || refusedValueErrnos.has(errnoOf(error) ?? 0)))
+      return updates.length + (await inHalves(rowsAt(missing)))
+    if (isDuplicate && !isRetry) return updates.length + (await updateThenInsert(sender, { ...input, rows: rowsAt(missing) }, plan, true))
+    throw error
   }
-  if (isReordered && dependsOnOrder(input, plan)) return bisect(input.rows, (rows) => updateThenInsert(sender, { ...input, rows }, plan))
-  let count = 0
-  if (changed.length > 0) {
-    const names = [...key, ...changed.map(({ column }) => column)].map(({ name }) => quoted(name))
-    await update(sender, table, { ...plan, target, names, mariadb: sender.mariadb }, updates)
-    count += updates.length
-  }
-  for (const rows of sender.chunks(firsts)) {
-    count += await insert(sender, { ...input, rows }).catch((error: unknown) => {
-      // Two spellings of a new key may be the same key, and another session may have inserted a row since the lookup.
-      const isDuplicate = errnoOf(error) === errno.duplicateKey
-      if (rows.length > 1 && (isDuplicate || refusedValueErrnos.has(errnoOf(error) ?? 0)))
-        return bisect(rows, (half) => updateThenInsert(sender, { ...input, rows: half }, plan))
-      if (isDuplicate && !isRetry) return updateThenInsert(sender, { ...input, rows }, plan, true)
-      throw error
-    })
-  }
-  return repeats.length === 0 ? count : count + (await updateThenInsert(sender, { ...input, rows: repeats }, plan))
+  const count = updates.length + firsts.length
+  return repeats.length === 0 ? count : count + (await updateThenInsert(sender, { ...input, rows: rowsAt(repeats) }, plan))
 }
