@@ -47,6 +47,19 @@ export function rowOrderConformance(engine: Engine): void {
     note: fc.nat(5),
   })
 
+  it('generates ids in the order of the rows of an upsert', async () => {
+    const { before, type } = caseless[engine]
+    const id = { sqlite: 'integer', postgres: 'serial', mariadb: 'integer auto_increment' }[engine]
+    const { committed, rowsOf } = await openShop(
+      engine,
+      `${before} create table if not exists tag (id ${id} primary key, name ${type} unique, n int)`,
+    )
+    const names = [...'qwertyuiop']
+    const rows = [...names, 'Q'].map((name) => ({ name, n: 1 }))
+    await committed((shop) => shop.upsertMany('tag', 'name', rows, { add: ['n'] }))
+    expect((await rowsOf('select name from tag order by id')).flat()).toEqual(names)
+  })
+
   describe.each([
     ['no constraint', 'note int, cents int', ''],
     ['a lower bound', `note int, ${atLeastZero}`, ''],

@@ -87,7 +87,7 @@ export class Upserts {
       // each row's position for RETURNING, before the sort.
       source = needsPositions
         ? `(select ${selectList}, string_agg(nth::text, ',') as places ${from} order by min(nth) offset 0) as s`
-        : `(select ${selectList} ${from}${needsOrder ? ' order by min(nth)' : ''}) as s`
+        : `(select ${selectList} ${from} order by min(nth)) as s`
     }
     const typeGuard = this.#parts.typeGuard(types, table, set.columns, key)
     const head = `insert into ${target} as t (${set.list}) ${ownIds} ${set.select(source)}${typeGuard}`
