@@ -33,6 +33,46 @@ describe.skipIf(missing !== null)(`values on MariaDB${skipSuffix(missing)}`, () 
     ])
   })
 
+  it('does not predict a duplicate from a key that a trigger changes', async () => {
+    const { committed, rowsOf } = await open(`create table account (id varchar(9) primary key, seat int unique, version int); ${counting};
+      insert into account (id) values (''); create trigger naming before insert on account for each row
+      set new.id = if(new.id = '', concat('s', new.seat), new.id)`)
+    const rows = [
+      { id: '', seat: 1 },
+      { id: '', seat: 2 },
+      { id: 'x', seat: 2 },
+    ]
+    expect(await committed((shop) => shop.insertMany('account', rows, ignore))).toBe(2)
+    expect((await rowsOf('select id from account order by id')).flat()).toEqual(['', 's1', 's2'])
+  })
+
+  it('does not mistake an id that is left to AUTO_INCREMENT for the stored id 0', async () => {
+    const { committed } = await open(`create table account (id int auto_increment primary key, version int); ${counting};
+      insert into account (id) values (1); update account set id = 0`)
+    expect(await committed((shop) => shop.insertMany('account', [{ id: 0 }, { id: 0 }], ignore))).toBe(2)
+  })
+
+  it('looks up the keys only once if only the server recognises the duplicates', async () => {
+    const { committed } = await open(`create table account (id varchar(9) primary key, version int, unique (id(1))); ${counting};
+      insert into account (id) values ('a')`)
+    await committed(async (shop) => {
+      const selects = async () => Number((await shop.sql`show session status like 'Com_select'`)[0]?.['Value'])
+      expect(await shop.insertMany('account', [{ id: 'b' }], ignore)).toBe(1)
+      const before = await selects()
+      const rows = Array.from({ length: 16 }, (_, at) => ({ id: `a${at}` }))
+      expect(await shop.insertMany('account', rows, ignore)).toBe(0)
+      expect((await selects()) - before).toBe(1)
+    })
+  })
+
+  it('fires triggers in the order of the rows, in an upsert that has negative amounts', async () => {
+    const { committed, rowsOf } = await open(`create table account (id varchar(9) primary key, cents int unsigned);
+      create table audit (n int auto_increment primary key, id varchar(9)); insert into account values ('a', 5), ('z', 5);
+      create trigger auditing after update on account for each row insert into audit (id) values (new.id)`)
+    await committed((shop) => shop.upsertMany('account', 'id', amounts(['c', 1], ['c', 1], ['z', -1], ['a', -1]), { add: ['cents'] }))
+    expect((await rowsOf('select id from audit order by n')).flat()).toEqual(['c', 'z', 'a'])
+  })
+
   it('updates a hot row once for amounts of one sign, and at most three times for mixed signs', async () => {
     const { committed, rowsOf } = await open(
       "create table account (id varchar(9) primary key, cents int unsigned check (cents <= 9000)); insert into account values ('a', 5000)",

@@ -17,9 +17,9 @@ import { dropOldest } from '../../../std/collections/drop-oldest.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { rowsOf } from '../../../connections/mysql/results.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
-import { tableChangedError } from '../../sql/table-schema.ts'
+import { mentionedIn, tableChangedError } from '../../sql/table-schema.ts'
 import { constraintsOf, linesOf, overlapKeyPattern, primaryKeyOf, type RowConstraint, rowEndOf, uniqueKeysOf } from './definition.ts'
-import { seesTriggersSql, type TableCondition, triggerExistsSql } from './triggers.ts'
+import { assignmentTargetsIn, beforeInsertTriggersQuery, seesTriggersSql, type TableCondition, triggerExistsSql } from './triggers.ts'
 import { Charsets } from '../methods/charsets.ts'
 import { type Column, isLossyFloat, kindOf } from '../methods/columns.ts'
 import type { Quote } from '../methods/values.ts'
@@ -53,6 +53,8 @@ export interface TableMetadata {
   readonly updateTriggerSql: string
   /** True if the table has an insert trigger, or if the account could not see one. */
   readonly mayHaveInsertTrigger: boolean
+  /** Returns true if a BEFORE INSERT trigger that the account can see may change the column's value. */
+  readonly triggerMaySet: (column: string) => boolean
   /** True if the table has a key WITHOUT OVERLAPS. MariaDB refuses ON DUPLICATE KEY UPDATE on such a table. */
   readonly hasOverlapKey: boolean
   /** The output of SHOW CREATE TABLE. Null for a view, or if the account may not read the definition. */
@@ -101,6 +103,8 @@ export class TableMetadataCache {
     // In a transaction, MariaDB's information_schema omits a table that is being altered.
     if (table === undefined || columnRows.length === 0 || (keys.length === 0 && /^ *(PRIMARY|UNIQUE) KEY/m.test(definition ?? '')))
       throw tableChangedError(name)
+    const hasInsertTrigger = Number(table['has_insert_trigger']) === 1
+    const beforeInsert = hasInsertTrigger ? await query(beforeInsertTriggersQuery(isTable)) : []
     const described = new Map<string, Column>()
     for (const row of columnRows) described.set(String(row['name']).toLowerCase(), await this.#describeColumn(row, query))
     const parts = keys as unknown as KeyPart[]
@@ -129,7 +133,8 @@ export class TableMetadataCache {
       ),
       observesUpdates: Number(table['observed']) === 1 || (seesTriggers ? false : 'unknown'),
       updateTriggerSql,
-      mayHaveInsertTrigger: Number(table['has_insert_trigger']) === 1 || !seesTriggers,
+      mayHaveInsertTrigger: hasInsertTrigger || !seesTriggers,
+      triggerMaySet: mentionedIn(beforeInsert.flatMap(({ body }) => assignmentTargetsIn(String(body)))),
       hasOverlapKey,
       definition,
     }

@@ -1,4 +1,4 @@
-/** Builds the SQL conditions that show whether a table has triggers, and whether the account could see them. */
+/** Finds out which triggers a table has, which columns they may set, and whether the account could see them. */
 
 /** Returns an SQL condition that selects one table in a view of information_schema, given the names of the view's columns. */
 export type TableCondition = (schemaColumn: string, tableColumn: string) => string
@@ -6,6 +6,17 @@ export type TableCondition = (schemaColumn: string, tableColumn: string) => stri
 /** Returns an SQL condition that is true if the table has a trigger, or a trigger for `event` if that is given. */
 export const triggerExistsSql = (isTable: TableCondition, event?: 'INSERT' | 'UPDATE'): string =>
   `exists (select 1 from information_schema.triggers where ${isTable('event_object_schema', 'event_object_table')}${event === undefined ? '' : ` and event_manipulation = '${event}'`})`
+
+/** Returns a query for the `body` of each BEFORE INSERT trigger of the table. */
+export const beforeInsertTriggersQuery = (isTable: TableCondition): string =>
+  `select action_statement as body from information_schema.triggers where ${isTable('event_object_schema', 'event_object_table')} and event_manipulation = 'INSERT' and action_timing = 'BEFORE'`
+
+/** Matches `NEW.column =`, which is an assignment or a comparison. */
+const assignedColumn = /\bnew[`"]?\s*\.\s*(`(?:[^`]|``)+`|"(?:[^"]|"")+"|[^\s:=]+)\s*:?=/gi
+
+/** Returns the parts of a trigger's body that name the columns which it may set. A procedure can set any of its arguments. */
+export const assignmentTargetsIn = (body: string): string[] =>
+  /\bcall\b/i.test(body) ? [body] : [...body.matchAll(assignedColumn)].map(([, name = '']) => name)
 
 const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
 

@@ -127,7 +127,7 @@ async function insertMissing(sender: StatementSender, input: LiteralRows, isSepa
   const rowsAt = (indexes: readonly number[]): Literals[] => indexes.map((at) => input.rows[at] as Literals)
   const keys = table.uniqueKeys
     .map((key) => key.split(','))
-    .filter((key) => key.every((name) => columnIndexOf(input, name) >= 0))
+    .filter((key) => key.every((name) => columnIndexOf(input, name) >= 0 && !table.triggerMaySet(name)))
     .map((key) => key.map((name) => table.columns.get(name) as Column))
   const inserted = new Map<number, Result>()
   /** Inserts all the rows, or returns false and inserts none if one of them is a duplicate. */
@@ -144,21 +144,24 @@ async function insertMissing(sender: StatementSender, input: LiteralRows, isSepa
       return false
     }
   }
-  const write = async (indexes: readonly number[]): Promise<void> => {
+  const withoutExisting = async (indexes: readonly number[]): Promise<readonly number[]> => {
     let missing = indexes
     for (const key of keys) {
       if (missing.length < 2) break
       const existing = await lockExisting(sender, input, key, storedKeysOf({ ...input, rows: rowsAt(missing) }, key))
-      missing = missing.filter((_, nth) => existing[nth] === null)
+      missing = missing.filter((at, nth) => existing[nth] === null || isNewKey(input, key, at))
     }
+    return missing
+  }
+  const write = async (missing: readonly number[]): Promise<void> => {
     if (missing.length === 0) return
     const { firsts, repeats } = separateRepeats(input, keys, missing)
-    // The repeats are looked up again, because a trigger may have given their first row another key.
-    if (await tryInsert(firsts)) await write(repeats)
-    else if (missing.length > 1) for (const half of halvesOf(missing)) await write(half)
+    // The repeats are looked up again, because a trigger that the account cannot see may have given their first row another key.
+    if (await tryInsert(firsts)) await write(await withoutExisting(repeats))
+    else if (missing.length > 1) for (const half of halvesOf(missing)) await write(repeats.length > 0 ? await withoutExisting(half) : half)
   }
   const pending = [...input.rows.keys()]
-  for (const { length } of sender.chunks(input.rows)) await write(pending.splice(0, length))
+  for (const { length } of sender.chunks(input.rows)) await write(await withoutExisting(pending.splice(0, length)))
   return inserted
 }
 

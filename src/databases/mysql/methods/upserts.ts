@@ -74,8 +74,9 @@ async function bisect(rows: readonly Literals[], write: (rows: readonly Literals
   return count
 }
 
-/** Returns true if an update can decide whether the write of another row is valid, for example by freeing a unique value. */
+/** Returns true if an update can affect the write of another row, for example through a trigger or by freeing a unique value. */
 const dependsOnOrder = ({ table }: LiteralRows, { changed }: Upsert): boolean =>
+  (table.observesUpdates === true && changed.length > 0) ||
   table.constraints.some(({ columns, isRange }) => !isRange && changed.some(({ column }) => columns.includes(column.name.toLowerCase())))
 
 /**
