@@ -177,6 +177,8 @@ export function outboxConformance({ describe, it }: QueueRunner, name: string, h
         await until('it is a dead letter', async () => (await topic.deadLetters()).length === 1)
         await publish()
         await until('it is done', () => consumption.stats().handled === 1)
+        // A redrive adds no second copy of an id that is still in the queue.
+        await until('it is acknowledged', async () => (await topic.counts()).every(({ depth }) => depth === 0))
         assert.equal(await topic.redrive(), 1)
         await until('it came again', () => consumption.stats().handled === 2)
         assert.equal(calls, 2)
