@@ -539,6 +539,25 @@ describe('a message whose consumer crashed', () => {
     expect(await admin.deadLetters()).toMatchObject([{ message: { body: '2' }, reason: { code: 'handler-died' } }])
   })
 
+  it('is acknowledged as a suspect before the next suspect can crash the process', async () => {
+    const steps: string[] = []
+    const { queue, name } = await staged(
+      eachLease((lease) => {
+        const [take, acknowledge] = [lease.take.bind(lease), lease.acknowledge.bind(lease)]
+        lease.take = async (request) => (await take(request)).map((message) => ({ ...message, interrupted: true, crashes: 1 }))
+        lease.acknowledge = async (done) => {
+          await pause(50)
+          await acknowledge(done)
+          steps.push('acknowledged')
+        }
+      }),
+    )
+    await Promise.all([0, 1].map((value) => queue.producer.publish(name, value)))
+    await queue.consumer.run(name, () => void steps.push('handled'), { ...fast, concurrency: 2 })
+    await expect.poll(() => steps, soon).toHaveLength(4)
+    expect(steps).toEqual(['handled', 'acknowledged', 'handled', 'acknowledged'])
+  })
+
   it('is not recorded as a suspect by a consumer that puts back its unstarted messages', async () => {
     hurry(20)
     const back: string[] = []

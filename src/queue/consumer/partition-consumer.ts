@@ -272,6 +272,8 @@ export class PartitionConsumer implements Startable {
     try {
       if (item.interrupted && !(await this.#calls.retry(async () => this.#recordAttempts(laneBatch, item, counts)))) return
       if (!this.isStopped) await this.#callHandler(taken, [item])
+      // The next suspect may crash the process. That crash would also count against this message while it is unacknowledged.
+      if (isSuspect) await this.#calls.flush()
     } finally {
       if (isSuspect) dispatcher.releaseSuspect()
     }

@@ -152,6 +152,11 @@ export class LeaseCalls {
     this.#acknowledgements.trigger()
   }
 
+  /** Resolves when the messages that were handled so far are acknowledged, or when their acknowledgement has been abandoned. */
+  flush(): Promise<void> {
+    return this.#acknowledgements.run()
+  }
+
   /** Resolves when all handled messages are acknowledged and all failed attempts are recorded, or when those writes have been abandoned. */
   async settled(): Promise<void> {
     await Promise.all([this.#acknowledgements.settled(), this.#pendingWrites.settled()])
