@@ -52,16 +52,15 @@ describe.skipIf(missing !== null)(`values on MariaDB${skipSuffix(missing)}`, () 
     expect(await committed((shop) => shop.insertMany('account', [{ id: 0 }, { id: 0 }], ignore))).toBe(2)
   })
 
-  it('looks up the keys only once if only the server recognises the duplicates', async () => {
-    const { committed } = await open(`create table account (id varchar(9) primary key, version int, unique (id(1))); ${counting};
-      insert into account (id) values ('a')`)
+  it('needs few statements for duplicates that appear after the lookup, also if a trigger validates the key', async () => {
+    const { committed } = await open(`create table account (id varchar(9) collate utf8mb4_unicode_ci primary key, version int); ${counting};
+      create trigger checking before insert on account for each row if new.id = '' then signal sqlstate '45000'; end if`)
     await committed(async (shop) => {
-      const selects = async () => Number((await shop.sql`show session status like 'Com_select'`)[0]?.['Value'])
-      expect(await shop.insertMany('account', [{ id: 'b' }], ignore)).toBe(1)
-      const before = await selects()
-      const rows = Array.from({ length: 16 }, (_, at) => ({ id: `a${at}` }))
-      expect(await shop.insertMany('account', rows, ignore)).toBe(0)
-      expect((await selects()) - before).toBe(1)
+      const rows = ['k', 'K'].flatMap((letter) => Array.from({ length: 100 }, (_, at) => ({ id: `${letter}${at}` })))
+      const inserts = async () => Number((await shop.sql`show session status like 'Com_insert'`)[0]?.['Value'])
+      const before = await inserts()
+      expect(await shop.insertMany('account', rows, ignore)).toBe(100)
+      expect((await inserts()) - before).toBe(2)
     })
   })
 

@@ -11,12 +11,16 @@ export const triggerExistsSql = (isTable: TableCondition, event?: 'INSERT' | 'UP
 export const beforeInsertTriggersQuery = (isTable: TableCondition): string =>
   `select action_statement as body from information_schema.triggers where ${isTable('event_object_schema', 'event_object_table')} and event_manipulation = 'INSERT' and action_timing = 'BEFORE'`
 
-/** Matches `NEW.column =`, which is an assignment or a comparison. */
-const assignedColumn = /\bnew[`"]?\s*\.\s*(`(?:[^`]|``)+`|"(?:[^"]|"")+"|[^\s:=]+)\s*:?=/gi
+const spaceOrComments = /(?:\s|\/\*(?:[^*]|\*(?!\/))*\*\/|(?:--\s|#)[^\n]*\n)*/.source
+const newColumn = /[`":]?\bnew[`"]?\s*\.\s*(?:`(?:[^`]|``)+`|"(?:[^"]|"")+"|[^\s:=,;()/]+)/.source + spaceOrComments
+const procedureCall = /\bcall\s+[^\s(;]+\s*\([^;]*/.source
+const assignment = new RegExp(`(?:\\bset|,)${spaceOrComments}${newColumn}=|${newColumn}:=|${procedureCall}`, 'gi')
 
-/** Returns the parts of a trigger's body that name the columns which it may set. A procedure can set any of its arguments. */
-export const assignmentTargetsIn = (body: string): string[] =>
-  /\bcall\b/i.test(body) ? [body] : [...body.matchAll(assignedColumn)].map(([, name = '']) => name)
+/**
+ * Returns the parts of a trigger's body that name the columns which it may set. A procedure can set any of its
+ * arguments. Strings are searched too, because a needless match only costs round trips, and a missed one can lose a row.
+ */
+export const assignmentTargetsIn = (body: string): string[] => body.match(assignment) ?? []
 
 const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
 

@@ -144,24 +144,22 @@ async function insertMissing(sender: StatementSender, input: LiteralRows, isSepa
       return false
     }
   }
-  const withoutExisting = async (indexes: readonly number[]): Promise<readonly number[]> => {
+  const write = async (indexes: readonly number[]): Promise<void> => {
     let missing = indexes
     for (const key of keys) {
       if (missing.length < 2) break
       const existing = await lockExisting(sender, input, key, storedKeysOf({ ...input, rows: rowsAt(missing) }, key))
       missing = missing.filter((at, nth) => existing[nth] === null || isNewKey(input, key, at))
     }
-    return missing
-  }
-  const write = async (missing: readonly number[]): Promise<void> => {
     if (missing.length === 0) return
     const { firsts, repeats } = separateRepeats(input, keys, missing)
     // The repeats are looked up again, because a trigger that the account cannot see may have given their first row another key.
-    if (await tryInsert(firsts)) await write(await withoutExisting(repeats))
-    else if (missing.length > 1) for (const half of halvesOf(missing)) await write(repeats.length > 0 ? await withoutExisting(half) : half)
+    if (await tryInsert(firsts)) await write(repeats)
+    // Each half is looked up again too, which finds at once all rows that another session has inserted in the meantime.
+    else if (missing.length > 1) for (const half of halvesOf(missing)) await write(half)
   }
   const pending = [...input.rows.keys()]
-  for (const { length } of sender.chunks(input.rows)) await write(await withoutExisting(pending.splice(0, length)))
+  for (const { length } of sender.chunks(input.rows)) await write(pending.splice(0, length))
   return inserted
 }
 
