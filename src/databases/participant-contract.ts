@@ -177,12 +177,6 @@ export interface LockHolder {
   readonly endedBy: string | null
 }
 
-export interface ReadScope {
-  readonly database: ReadDatabase
-  /** Never rejects. */
-  close(): Promise<void>
-}
-
 export interface Participant {
   readonly name: string
   readonly engine: string
@@ -192,8 +186,8 @@ export interface Participant {
   readonly canDecide: boolean
   /** Reads committed data, outside of any transaction. */
   readonly reader: ReadDatabase
-  /** Returns a reader for one query. Its reads see the settings that earlier reads have made, until `close` undoes them. */
-  openReadScope?(): ReadScope
+  /** Returns a reader for one query. Its reads see the settings that its earlier reads have made, and no other reader does. */
+  openReadScope?(): ReadDatabase
 
   begin(start: BranchStart): Promise<Branch>
 

@@ -10,7 +10,7 @@
  * - Only one batch runs at a time. Other writes wait until the batch ends.
  */
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
-import type { Decision, DecisionLog, ReadScope } from '../databases/participant-contract.ts'
+import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 import type { HealthProbe } from '../std/async/health-probe.ts'
 
@@ -551,7 +551,7 @@ export interface Readers {
   /** Returns the read-only connection to the database whose handle has this name. */
   database(name: string): ReadDatabase
   /** Returns a reader for one query, if reads on this database can change settings. See `Participant.openReadScope`. */
-  openScope?(name: string): ReadScope | undefined
+  openScope?(name: string): ReadDatabase | undefined
   /** Reports how many times the connection to home has timed out. If the count has changed, later reads use new connections. */
   observeTimeouts(timeoutCount: number): void
   close(): Promise<void>

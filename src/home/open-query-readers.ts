@@ -1,6 +1,5 @@
 /** Opens the read-only connections that queries use to read an app's databases. */
 import type { ReadDatabase } from '../databases/contract.ts'
-import type { ReadScope } from '../databases/participant-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { OpenReaders } from './contract.ts'
 import { fileOf, isOnServer } from './file-locations.ts'
@@ -8,7 +7,7 @@ import { openFileReader } from './sqlite/committed-data-reader.ts'
 
 interface Reader {
   readonly database: ReadDatabase
-  openScope?(): ReadScope | undefined
+  openScope?(): ReadDatabase | undefined
   markConnectionsSuspect?(): unknown
   close(): void | Promise<void>
 }

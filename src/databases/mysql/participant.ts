@@ -16,7 +16,6 @@ import type {
   LockHolder,
   Participant,
   PreparedBranch,
-  ReadScope,
 } from '../participant-contract.ts'
 import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
 import { checkDatabase } from './configuration-checks.ts'
@@ -110,13 +109,12 @@ export class MysqlParticipant implements Participant {
     this.reader = readerOf((call) => this.#read(call))
   }
 
-  openReadScope(): ReadScope {
+  openReadScope(): ReadDatabase {
     const variables = new Set<string>()
-    const database = readerOf(async (call) => {
+    return readerOf(async (call) => {
       refuseEarlierVariables(call, variables, this.name)
       return this.#read(call)
     })
-    return { database, close: async () => {} }
   }
 
   async #read(call: MethodCall): Promise<Row[] | number> {

@@ -18,7 +18,6 @@ import type {
   Participant,
   PartitionEpoch,
   PreparedBranch,
-  ReadScope,
 } from '../participant-contract.ts'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { abortError } from '../sql/abort-error.ts'
@@ -80,7 +79,7 @@ export class PostgresParticipant implements Participant {
   readonly engine = 'postgres'
   readonly canDecide = true
   readonly reader: ReadDatabase
-  readonly openReadScope: () => ReadScope
+  readonly openReadScope: () => ReadDatabase
   /**
    * Inserts the schema name into statements on Headrace's tables. Callers of `acquireConnection` must pass their
    * statements through this object.

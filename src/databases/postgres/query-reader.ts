@@ -12,7 +12,6 @@ import { noResult, type PipelineStatement } from '../../connections/postgres/pip
 import { deadlineGraceMs, type PostgresConnection } from '../../connections/postgres/connection.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row } from '../contract.ts'
-import type { ReadScope } from '../participant-contract.ts'
 import { readerOf, type MethodCall } from '../sql/database-method-calls.ts'
 import type { TableMetadataCache } from './catalog/table-metadata.ts'
 import type { Connections } from './connections.ts'
@@ -35,7 +34,7 @@ export interface ReaderContext {
 
 export interface PostgresReader {
   readonly reader: ReadDatabase
-  openScope(): ReadScope
+  openScope(): ReadDatabase
 }
 
 type CallResult = Row[] | number
@@ -142,9 +141,9 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     readWith: (settings, call) => withRetry(call, catalogFor(catalog, settings.resolution), () => readWith(settings, call)),
   }
 
-  function openScope(): ReadScope {
+  function openScope(): ReadDatabase {
     const scope = new QueryScope(context)
-    return { database: readerOf((call) => scope.read(call)), close: async () => {} }
+    return readerOf((call) => scope.read(call))
   }
 
   return { reader: readerOf(context.read), openScope }

@@ -4,11 +4,9 @@ import type { Definition } from '../../app/definition.ts'
 import { validateInput, validateCaller } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import type { ReadDatabase } from '../../databases/contract.ts'
-import type { ReadScope } from '../../databases/participant-contract.ts'
 import { unwrapOrmError } from '../../databases/failure-contract.ts'
 import type { Readers } from '../../home/contract.ts'
 import type { QueryLoader } from '../../link/contract.ts'
-import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
@@ -22,12 +20,12 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
       const { input, caller: schema, databases: handles = {}, tables, key, load } = query.definition
       const caller: unknown = await validateCaller(`query '${name}'`, schema, callerText, timeoutMs)
       const value = await validateInput(`query '${name}'`, input, JSON.parse(text), timeoutMs)
-      const scopes = new Map<string, ReadScope>()
+      const scopes = new Map<string, ReadDatabase>()
       const databaseOf = (database: string): ReadDatabase => {
         const scope = scopes.get(database) ?? readers.openScope?.(database)
         if (scope === undefined) return readers.database(database)
         scopes.set(database, scope)
-        return scope.database
+        return scope
       }
       const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, databaseOf)
       for (const [each, handle] of Object.entries(handles)) databases[each] = databaseOf(handle.name)
@@ -48,8 +46,6 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
         )
       } catch (error) {
         throw failed('failed', (await unwrapOrmError(error)).error)
-      } finally {
-        for (const scope of scopes.values()) detach(scope.close())
       }
       try {
         return JSON.stringify(result) ?? 'null'
