@@ -42,9 +42,8 @@ function build() {
   if (!fs.existsSync('dist')) console.error('Building …')
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
   // The compiler does not copy JavaScript files to `dist`.
-  for (const file of fs
-    .readdirSync('src', { recursive: true, encoding: 'utf8' })
-    .filter((each) => each.endsWith('.cjs') && !each.includes('test-support')))
+  const sources = fs.readdirSync('src', { recursive: true, encoding: 'utf8' })
+  for (const file of sources.filter((each) => each.endsWith('.cjs') && !each.includes('test-support')))
     if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
   // The bundler writes `here.cjs` last, so the time of that file is the time of the last complete bundle.

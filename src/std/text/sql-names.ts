@@ -18,6 +18,6 @@ export const quoteIdentifier = (name: string): string => `"${name.replaceAll('"'
 /** Quotes a table name that may start with a schema and a dot. */
 export const quoteTableName = (name: string): string => quoteIdentifier(name).replace('.', '"."')
 
-/** Converts a name to lower case as SQLite does, which changes only ASCII letters. */
+/** Converts a name to lower case as SQLite and PostgreSQL do, which change only ASCII letters. */
 export const asciiLowerCase = (name: string): string =>
   /[^ -~]/.test(name) ? name.replace(/[A-Z]/g, (letter) => letter.toLowerCase()) : name.toLowerCase()

@@ -108,12 +108,8 @@ export function keyLiteral(column: Column, value: SqlValue | undefined, quote: Q
 function cutToScale({ scale }: Column, date: Date): Date {
   const microseconds = microsecondsOf(date)
   if (microseconds === 0) return date
-  return withMicroseconds(
-    new Date(date),
-    `.${String(microseconds)
-      .padStart(6, '0')
-      .slice(0, scale ?? 0)}`,
-  )
+  const fraction = String(microseconds).padStart(6, '0')
+  return withMicroseconds(new Date(date), `.${fraction.slice(0, scale ?? 0)}`)
 }
 
 /** Returns true if a literal has more decimal places than its column. MySQL may round such a key, and match the row of a different key. */

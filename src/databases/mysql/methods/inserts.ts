@@ -15,7 +15,7 @@ import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
 import type { Column } from './columns.ts'
 import { lockExisting, storedKeysOf } from './existing-rows.ts'
-import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
+import { columnIndexOf, type LiteralRows, type StatementSender, subsetOf } from './statement-sender.ts'
 import type { Literals } from './updates.ts'
 
 /**
@@ -124,7 +124,6 @@ async function insertMissing(sender: StatementSender, input: LiteralRows, isSepa
   // The guard tells a duplicate in this table from a duplicate that a trigger causes in another table, and it locks the
   // existing row exclusively.
   const tail = table.hasOverlapKey ? '' : ` on duplicate key update ${guardAssignment('1', input)}`
-  const rowsAt = (indexes: readonly number[]): Literals[] => indexes.map((at) => input.rows[at] as Literals)
   const keys = table.uniqueKeys
     .map((key) => key.split(','))
     .filter((key) => key.every((name) => columnIndexOf(input, name) >= 0 && !table.triggerMaySet(name)))
@@ -132,7 +131,8 @@ async function insertMissing(sender: StatementSender, input: LiteralRows, isSepa
   const inserted = new Map<number, Result>()
   /** Inserts all the rows, or returns false and inserts none if one of them is a duplicate. */
   const tryInsert = async (indexes: readonly number[]): Promise<boolean> => {
-    const texts = (isSeparate ? rowsAt(indexes).map((row) => [row]) : [rowsAt(indexes)]).map((rows) => `${head} ${valuesOf(rows)}${tail}`)
+    const { rows } = subsetOf(input, indexes)
+    const texts = (isSeparate ? rows.map((row) => [row]) : [rows]).map((each) => `${head} ${valuesOf(each)}${tail}`)
     const savepoint = texts.length > 1 ? ['savepoint headrace_rows'] : []
     try {
       const results = (await sender.send(table, [...savepoint, ...texts], head)).slice(savepoint.length)
@@ -148,7 +148,7 @@ async function insertMissing(sender: StatementSender, input: LiteralRows, isSepa
     let missing = indexes
     for (const key of keys) {
       if (missing.length < 2) break
-      const existing = await lockExisting(sender, input, key, storedKeysOf({ ...input, rows: rowsAt(missing) }, key))
+      const existing = await lockExisting(sender, input, key, storedKeysOf(subsetOf(input, missing), key))
       missing = missing.filter((at, nth) => existing[nth] === null || isNewKey(input, key, at))
     }
     if (missing.length === 0) return
@@ -174,8 +174,8 @@ export function separateRepeats(
   keys: readonly (readonly Column[])[],
   indexes: readonly number[],
 ): { readonly firsts: number[]; readonly repeats: number[] } {
-  const rows = indexes.map((at) => input.rows[at] as Literals)
-  const storedKeys = keys.map((key) => storedKeysOf({ ...input, rows }, key))
+  const subset = subsetOf(input, indexes)
+  const storedKeys = keys.map((key) => storedKeysOf(subset, key))
   const [firsts, repeats]: [number[], number[]] = [[], []]
   const taken = new Set<string>()
   for (const [nth, at] of indexes.entries()) {

@@ -29,3 +29,9 @@ export interface StatementSender {
 /** Returns the index of a column in the rows, or -1 if the rows do not have the column. */
 export const columnIndexOf = ({ names }: LiteralRows, name: string): number =>
   names.findIndex((each) => each.toLowerCase() === quoted(name.toLowerCase()))
+
+/** Returns the input with only the rows at `indexes`. */
+export const subsetOf = (input: LiteralRows, indexes: readonly number[]): LiteralRows => ({
+  ...input,
+  rows: indexes.map((at) => input.rows[at] as Literals),
+})

@@ -21,7 +21,7 @@ import {
   isGuardFailure,
   separateRepeats,
 } from './inserts.ts'
-import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
+import { columnIndexOf, type LiteralRows, type StatementSender, subsetOf } from './statement-sender.ts'
 import { update } from './update-steps.ts'
 import type { Change, Literals } from './updates.ts'
 
@@ -88,7 +88,6 @@ async function updateThenInsert(sender: StatementSender, input: LiteralRows, pla
   const { key, changed } = plan
   const existing = await lockExisting(sender, input, key, storedKeysOf(input, key))
   const indexes = changed.map(({ column }) => columnIndexOf(input, column.name))
-  const rowsAt = (places: readonly number[]): Literals[] => places.map((at) => input.rows[at] as Literals)
   const inHalves = (rows: readonly Literals[]): Promise<number> =>
     bisect(rows, (half) => updateThenInsert(sender, { ...input, rows: half }, plan))
   const found = [...existing.keys()].filter((at) => existing[at] !== null)
@@ -104,15 +103,15 @@ async function updateThenInsert(sender: StatementSender, input: LiteralRows, pla
   const names = [...key, ...changed.map(({ column }) => column)].map(({ name }) => quoted(name))
   await update(sender, table, { ...plan, target, names, mariadb: sender.mariadb }, updates)
   try {
-    await insert(sender, { ...input, rows: rowsAt(firsts) })
+    await insert(sender, subsetOf(input, firsts))
   } catch (error) {
     // Two spellings of a new key may be the same key, and another session may have inserted a row since the lookup.
     const isDuplicate = errnoOf(error) === errno.duplicateKey
     if (missing.length > 1 && (isDuplicate || refusedValueErrnos.has(errnoOf(error) ?? 0)))
-      return updates.length + (await inHalves(rowsAt(missing)))
-    if (isDuplicate && !isRetry) return updates.length + (await updateThenInsert(sender, { ...input, rows: rowsAt(missing) }, plan, true))
+      return updates.length + (await inHalves(subsetOf(input, missing).rows))
+    if (isDuplicate && !isRetry) return updates.length + (await updateThenInsert(sender, subsetOf(input, missing), plan, true))
     throw error
   }
   const count = updates.length + firsts.length
-  return repeats.length === 0 ? count : count + (await updateThenInsert(sender, { ...input, rows: rowsAt(repeats) }, plan))
+  return repeats.length === 0 ? count : count + (await updateThenInsert(sender, subsetOf(input, repeats), plan))
 }

@@ -5,6 +5,7 @@
  * Only checks that compare columns and numbers, such as `sold >= 0 and sold <= capacity`, are understood. Every other
  * check is assumed to depend on each column that it names, in an unknown way.
  */
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 import { mentionedIn } from '../../sql/table-schema.ts'
 
 /** One side of a comparison in a check. For example, `cents >= 0` is a lower bound of `cents`. */
@@ -50,7 +51,7 @@ export function constraintsOf(
 ): (column: string) => ColumnConstraints {
   const plain = new Set(columns.filter(({ generatedAs }) => generatedAs === null).map(({ name }) => name))
   const ofDomains = columns.flatMap(({ name, domainChecks }) =>
-    domainChecks.map((check) => check.replace(/\bVALUE\b/g, () => `"${name.replaceAll('"', '""')}"`)),
+    domainChecks.map((check) => check.replace(/\bVALUE\b/g, () => quoteIdentifier(name))),
   )
   const parsed = [...checks, ...ofDomains].map((check) => ({ check, bounds: boundsIn(check, plain) }))
   /** A constraint on a generated column also applies to the columns that the generated column is computed from. */

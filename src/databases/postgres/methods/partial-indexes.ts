@@ -10,6 +10,7 @@
  * statements are sent in one message.
  */
 import type { Result } from '../../../connections/postgres/pipeline.ts'
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 import type { Row } from '../../contract.ts'
 import { positionsColumn } from '../../sql/returning.ts'
 import type { ColumnType, TableTypes, UniqueKey } from '../catalog/table-metadata.ts'
@@ -52,7 +53,7 @@ export function identityOf(uniqueKeys: readonly UniqueKey[], key: readonly strin
   const identifying =
     uniqueKeys.find(({ isPrimary }) => isPrimary) ?? uniqueKeys.find((each) => each.predicate === null && isOnColumns(each, key))
   if (identifying === undefined) return 'null'
-  const row = `row(${identifying.columns.map((column) => `t.${quoted(column)}`).join(', ')})`
+  const row = `row(${identifying.columns.map((column) => `t.${quoteIdentifier(column)}`).join(', ')})`
   return `case when ${row} is not null then ${row}::text end`
 }
 
@@ -97,11 +98,11 @@ function rowToInsert({ types, aliasOf }: InputRows, columns: readonly string[], 
   const generated = omitted.filter(([name, { isGenerated }]) => isGenerated && mentions(predicate, name))
   const needed = [predicate, ...generated.map(([, { defaultSql }]) => defaultSql)].join(' ')
   const defaults = omitted.filter(([name, { isGenerated }]) => !isGenerated && mentions(needed, name))
-  const defaultExpression = ([name, { defaultSql, type }]: [string, ColumnType]): string => `(${defaultSql})::${type} as ${quoted(name)}`
-  const values = columns.map((name) => `${aliasOf(name)}::${types.get(name)?.type} as ${quoted(name)}`)
+  const defaultExpression = ([name, { defaultSql, type }]: [string, ColumnType]): string =>
+    `(${defaultSql})::${type} as ${quoteIdentifier(name)}`
+  const values = columns.map((name) => `${aliasOf(name)}::${types.get(name)?.type} as ${quoteIdentifier(name)}`)
   return `(select ${['*', ...generated.map(defaultExpression)].join(', ')} from (select ${[...values, ...defaults.map(defaultExpression)].join(', ')}) as given) as whole`
 }
 
-export const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
-
-const mentions = (expression: string, name: string): boolean => expression.includes(quoted(name)) || expression.split(/\W/).includes(name)
+const mentions = (expression: string, name: string): boolean =>
+  expression.includes(quoteIdentifier(name)) || expression.split(/\W/).includes(name)

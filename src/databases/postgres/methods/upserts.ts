@@ -5,13 +5,14 @@
 import type { Row } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
+import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 import type { InternalUpsertOptions } from '../../sql/database-method-calls.ts'
 import { positionsColumn } from '../../sql/returning.ts'
 import { changedColumns, nonKeyColumns, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
 import { conflictConditions, mayRefuseAmounts, notUpdatedSql, updateThenUpsertSql } from './checked-amounts.ts'
 import { numberOf, oneByOne, type Runs, splitIntoRuns } from './repeated-keys.ts'
-import { bothInIndexSql, outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf, quoted } from './partial-indexes.ts'
+import { bothInIndexSql, outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf } from './partial-indexes.ts'
 import { groupsOf, mayHaveDuplicateKeys } from './duplicate-keys.ts'
 import { readAllReturned, type Statement } from './statement.ts'
 import { mergedSelectList, ownIds, parametersOf, type StatementParts, withPositions } from './statement-parts.ts'
@@ -60,7 +61,10 @@ export class Upserts {
     // unique key, because updating a key column would block inserts of child rows.
     const onlyReturns = returning !== undefined && changes.length === 0
     const noopColumn = onlyReturns && isKnown ? [...types].find(([, { allowsNoopUpdate }]) => allowsNoopUpdate)?.[0] : undefined
-    if (onlyReturns) changes.push(`${quoted(noopColumn ?? key[0] ?? '')} = t.${quoted(noopColumn ?? key[0] ?? '')}`)
+    if (onlyReturns) {
+      const column = quoteIdentifier(noopColumn ?? key[0] ?? '')
+      changes.push(`${column} = t.${column}`)
+    }
     const predicates = predicatesOf(uniqueKeys, key)
     const [predicate] = predicates
     const updatesFirst = isKnown && predicates.length <= 1 && mayRefuseAmounts(types, rows, added)

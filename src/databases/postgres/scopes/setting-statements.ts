@@ -1,4 +1,5 @@
 /** Recognises the statements of an app that may change a setting. A function of the app's own can hide such a change. */
+import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 import { firstWordIndex, functionCallPattern } from '../../../std/text/sql-text.ts'
 import { isCatalogQuery } from '../../sql/table-schema.ts'
 
@@ -39,7 +40,7 @@ export function mayChangeSettings(parts: readonly string[]): boolean {
 /** Returns the names that precede a parenthesis and are not known to be harmless, without their schemas. */
 export function calledFunctions(parts: readonly string[]): string[] {
   const calls = withoutHarmlessCalls(parts.join('?')).matchAll(namedCall)
-  return [...new Set(Array.from(calls, ([, quoted, plain = '']) => quoted ?? plain.replace(/[A-Z]+/g, (upper) => upper.toLowerCase())))]
+  return [...new Set(Array.from(calls, ([, quoted, plain = '']) => quoted ?? asciiLowerCase(plain)))]
 }
 
 /**

@@ -9,7 +9,7 @@
 import type { Row } from '../../contract.ts'
 import { mentionedIn } from '../../sql/table-schema.ts'
 import { expressionsIn } from './declared-tables.ts'
-import { asciiLowerCase } from '../../../std/text/sql-names.ts'
+import { asciiLowerCase, quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 /** A unique index of a table. Column names are in lower case. */
 interface UniqueKey {
@@ -77,7 +77,7 @@ export class TableKeys {
         collations: JSON.parse(String(collations)) as string[],
         predicate: typeof text === 'string' ? predicateOf(text) : null,
       })),
-      identity: this.#query(rowidQuery, [table]).length > 0 ? ['_rowid_'] : primary.map((name) => `"${name.replaceAll('"', '""')}"`),
+      identity: this.#query(rowidQuery, [table]).length > 0 ? ['_rowid_'] : primary.map(quoteIdentifier),
       hasTriggers: this.#query(triggersQuery, [table]).length > 0,
       // In `hidden`, 2 and 3 stand for the two kinds of generated columns.
       generated: columns.filter(({ hidden }) => Number(hidden) >= 2).map(({ name }) => String(name)),

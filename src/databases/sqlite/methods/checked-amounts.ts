@@ -8,7 +8,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { mentionedIn } from '../../sql/table-schema.ts'
 import type { IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { collationsOf, predicatesOf, type TableKeyInfo } from '../catalog/table-keys.ts'
-import { asciiLowerCase } from '../../../std/text/sql-names.ts'
+import { asciiLowerCase, quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 /** A statement that runs once for each input row. */
 export interface RowStatement {
@@ -38,8 +38,6 @@ interface Upsert {
 /** Marks the place of a parameter while a statement is built. SQL text never contains a zero character. */
 const placeholder = '\0'
 
-const quoted = (name: string): string => `"${name.replaceAll('"', '""')}"`
-
 /** SQLITE_CONSTRAINT_CHECK. */
 const checkFailedCode = 275
 
@@ -66,12 +64,14 @@ export function updateOfExistingRow(names: IdentifierQuoter, info: TableKeyInfo,
     const name = names.column(column)
     return `${name} = ${add.includes(column) ? `${name} + ` : ''}${parameter(column)}`
   })
-  const conditions = key.map((column, nth) => `${names.column(column)} = ${parameter(column)} collate ${quoted(collations[nth] as string)}`)
+  const conditions = key.map(
+    (column, nth) => `${names.column(column)} = ${parameter(column)} collate ${quoteIdentifier(collations[nth] as string)}`,
+  )
   if (predicate !== undefined) {
     // Two rows conflict only if the partial index covers both the stored row and the row that would be inserted.
     const proposed = [...info.defaults].map(([name, defaultSql]) => {
       const given = columns.find((column) => asciiLowerCase(column) === name)
-      return `${given === undefined ? `(${defaultSql}\n)` : parameter(given)} as ${quoted(name)}`
+      return `${given === undefined ? `(${defaultSql}\n)` : parameter(given)} as ${quoteIdentifier(name)}`
     })
     conditions.push(
       `(${predicate.slice('where'.length)})`,
