@@ -36,7 +36,7 @@ const mayImport = {
   client: [],
   balance: ['connections', 'admin'],
   'dev-servers': ['connections', 'command-log'],
-  testing: ['connections', 'databases', 'lock', 'queue', 'transaction', 'app', 'home', 'process', 'dev-servers'],
+  testing: ['connections', 'databases', 'lock', 'queue', 'transaction', 'app', 'home', 'owner', 'process', 'dev-servers'],
   entries: ['connections', 'databases', 'orm', 'lock', 'cache', 'queue', 'command-log', 'transaction', 'observe', 'testing'],
 }
 

@@ -9,14 +9,13 @@
  *     BENCH_CONTENDER=tables-64   runs only this contender, and leaves out the ratios
  *     BENCH_SECONDS=20            sets how long each contender is measured in each round
  */
-import { spawnSync } from 'node:child_process'
 import { headraceOnPostgres, headraceOnSqlite, poolOnPostgres } from './distance/contenders.ts'
 import { roundTrip } from './distance/postgres.ts'
+import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
 import { shop, tpcc } from './distance/workloads.ts'
 import { bench, type Comparison, comparison, type FigureOptions } from './harness.ts'
 
-const seconds = Number(process.env['BENCH_SECONDS'] ?? 2)
-if (!(seconds > 0 && seconds <= 3_600)) throw new Error('BENCH_SECONDS must be a number above 0, and at most 3600.')
+const seconds = secondsPerTurn(2)
 
 const decideGoals = { 64: 0.9, 256: 0.8 }
 const connectionCounts = [64, 256] as const
@@ -99,32 +98,6 @@ const groups: Readonly<Record<string, Comparison>> = {
   }),
 }
 
-function selectGroups(name: string | undefined): Comparison[] {
-  if (name === undefined) return Object.values(groups)
-  if (!Object.hasOwn(groups, name)) throw new Error(`BENCH_GROUP must be one of ${Object.keys(groups).join(', ')}, not '${name}'.`)
-  return [groups[name] as Comparison]
-}
+requirePrograms()
 
-function selectContender(comparisons: readonly Comparison[], name: string | undefined): readonly Comparison[] {
-  if (name === undefined) return comparisons
-  const known = new Set(comparisons.flatMap(({ contenders }) => Object.keys(contenders)))
-  if (!known.has(name)) throw new Error(`BENCH_CONTENDER must be one of ${[...known].join(', ')}, not '${name}'.`)
-  return comparisons.flatMap(({ unit, contenders: { [name]: contender }, figures }) =>
-    contender === undefined
-      ? []
-      : [{ unit, contenders: { [name]: contender }, figures: figures.filter((figure) => 'of' in figure && figure.of === name) }],
-  )
-}
-
-function requireProgram(program: string, purpose: string, debianPackages: string): void {
-  if (spawnSync(program, ['--version']).error === undefined) return
-  throw new Error(`This benchmark needs ${program} on PATH to ${purpose}. On Debian or Ubuntu, run: apt-get install ${debianPackages}`)
-}
-
-requireProgram('wrk', 'send the requests', 'wrk')
-requireProgram('cc', 'compile the relay', 'gcc libc6-dev')
-
-export default bench('distance', {
-  libraries: ['fastify', 'pg'],
-  comparisons: selectContender(selectGroups(process.env['BENCH_GROUP']), process.env['BENCH_CONTENDER']),
-})
+export default bench('distance', { libraries: ['fastify', 'pg'], comparisons: selectComparisons(groups) })

@@ -251,6 +251,28 @@ groups:
           summary: "Transactions of {{ $labels.app_name }} are in doubt and keep their rows locked."
           action: "Run headrace tx ls to see which database the transactions are waiting for, and make that database available again."
 
+      - alert: HeadracePerformPaused
+        expr: max by (job, app_name) (headrace_perform_paused * on (job, instance) group_left (app_name) headrace:owner) == 1
+        keep_firing_for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.app_name }} runs on a restored or moved copy of its data, and does not call perform."
+          action: "If this copy is the live app, run headrace scheduled allow-perform."
+
+      # The range is longer than the default retryMaxMs of perform, so it includes a retry of every failing follow-up.
+      - alert: HeadracePerformFails
+        expr: |
+          max by (job, app_name, command) (
+            (increase(headrace_perform_calls_total{outcome!="ok"}[15m]) > 0) * on (job, instance) group_left (app_name) headrace:owner)
+          unless on (job, app_name, command) (
+            (increase(headrace_perform_calls_total{outcome="ok"}[15m]) > 0) * on (job, instance) group_left (app_name) headrace:owner)
+        for: 300s
+        keep_firing_for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "Every call of perform of {{ $labels.command }} in {{ $labels.app_name }} fails."
+          action: "Read the error in the owner's log and check the service; the calls are retried until they become dead letters."
+
       # Apps for which an alert above explains why no command gets through.
       - record: headrace:explained
         expr: |
@@ -267,6 +289,17 @@ groups:
         annotations:
           summary: "No node of {{ $labels.app_name }} is ready."
           action: "Request /readyz on a node to see the cause, and fix it."
+
+      - alert: HeadraceFollowUpsLate
+        expr: |
+          max by (job, app_name) (headrace_follow_up_late_seconds * on (job, instance) group_left (app_name) headrace:owner) > 60
+          unless on (job, app_name) (headrace:explained or ALERTS{alertname=~"Headrace(PerformPaused|TakesNoCommands)"})
+        for: 25s
+        keep_firing_for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "Follow-ups of {{ $labels.app_name }} are more than a minute late."
+          action: "Run headrace doctor --url to see whether perform is at its concurrency limit, or what else delays the follow-ups."
 
       # The tenant is not a label, because the alert would reset whenever another tenant became the busiest.
       - alert: HeadraceFlood

@@ -22,7 +22,7 @@ fs.copyFileSync('dist/process/here.cjs', 'dist/bundle/process/here.cjs')
 function bundleOwnerAndReader() {
   const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
   const entries = Object.values(exports).flatMap((target) => target.default ?? [])
-  const files = ['./dist/process/owner-main.js', './dist/process/reader-main.js', ...entries]
+  const files = ['./dist/process/owner-main.js', './dist/process/reader-main.js', './dist/process/performer-main.js', ...entries]
   // Each chunk contains the listed files and their imports, except for modules that are already in an earlier chunk. Without this
   // list, there would be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the
   // rest.

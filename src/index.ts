@@ -5,9 +5,10 @@ import { type AppDefinition, checkedDefinition } from './app/definition.ts'
 import type { AnyQuery } from './app/query.ts'
 import { HeadraceApp } from './process/define-app.ts'
 
-export type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions } from './app/contract.ts'
+export type { App, DeadLetterBox, Enqueued, FollowUpBox, Outcome, StartOptions, SubmitOptions } from './app/contract.ts'
 export type {
   Accepted,
+  AcceptOptions,
   AnyCommand,
   Applied,
   BatchHandlers,
@@ -19,6 +20,8 @@ export type {
   EmittedEvent,
   Handles,
   Identity,
+  InternalCommand,
+  NotPerformed,
   OnDeadLetter,
   Rejected,
   ResultOf,
@@ -29,11 +32,15 @@ export type {
 } from './app/command.ts'
 export { accept, command, reject } from './app/command.ts'
 export type { AppDefinition, EventOptions, EventTopic, LogEventOptions } from './app/definition.ts'
+export type { FollowUp, FollowUpOptions, FollowUps, SentCommand } from './app/follow-up.ts'
+export { followUp } from './app/follow-up.ts'
 export type { CallerRequest, IdentifyOptions } from './app/identify-caller.ts'
 export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'
+export type { Perform, PerformContext, PerformOptions } from './app/perform.ts'
 export type { AnyQuery, Query, QueryDefinition, TableQueryDefinition } from './app/query.ts'
 export { query } from './app/query.ts'
 export type { Rate, Rates } from './app/rate-limits.ts'
+export type { Schedule } from './app/schedule.ts'
 export type {
   KeylessTable,
   Table,
@@ -64,6 +71,8 @@ export type {
 export type { AppStatus, Gateway, InPartition, LedgerCounts, OutcomeState, Receipt } from './deprecated/app/contract.ts'
 export type { OldLimits } from './deprecated/app/options.ts'
 export type { BlockedKey, DeadLetter, HomeCounts, OutcomeStatus } from './home/contract.ts'
+export type { FollowUpCause, FollowUpFailure, FollowUpOrigin } from './home/follow-up-contract.ts'
+export type { FollowUpList, FollowUpRef, FollowUpView, ScheduleView } from './link/follow-up-contract.ts'
 export type { OwnerStatus, Settled } from './link/contract.ts'
 export type { ErrorCode, ErrorEntry } from './std/errors/error-table.ts'
 export { errorTable } from './std/errors/error-table.ts'

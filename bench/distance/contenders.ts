@@ -10,7 +10,7 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import { postgres } from 'headrace/postgres'
 import { endChild, forkChild, type Node, startNode } from '../embedded/child.ts'
 import { type ContenderFactory, shared, type BenchContext } from '../harness.ts'
-import { distantPostgres, withClient } from './postgres.ts'
+import { type Database, distantPostgres, withClient } from './postgres.ts'
 import type { Workload } from './workloads.ts'
 import { runWrk } from './wrk.ts'
 
@@ -28,7 +28,7 @@ interface Running {
  */
 export type Contenders = (route: string, connections: number, seconds: number) => ContenderFactory
 
-function contendersOf(workload: Workload, start: (workplace: BenchContext) => Promise<Running>): Contenders {
+export function contendersOf(workload: Workload, start: (workplace: BenchContext) => Promise<Running>): Contenders {
   const server = shared(start)
   let acknowledged = 0
   return (route, connections, seconds) => async (workplace) => {
@@ -46,50 +46,62 @@ function contendersOf(workload: Workload, start: (workplace: BenchContext) => Pr
   }
 }
 
-function verify(sums: Sums, acknowledged: number): void {
+export function verify(sums: Sums, acknowledged: number): void {
   const { commands, ...differences } = sums
   if (Number(commands) === acknowledged && Object.values(differences).every((difference) => Number(difference) === 0)) return
   throw new Error(`The database does not agree with the ${acknowledged} acknowledged commands: ${JSON.stringify(sums)}`)
 }
 
-function onPostgres(
-  workload: Workload,
-  start: (databaseUrl: string, directory: string) => Promise<Pick<Node, 'child' | 'url'>>,
-): Contenders {
-  return contendersOf(workload, async (workplace) => {
-    const server = await distantPostgres.enter(workplace)
-    try {
-      const { directUrl, relayedUrl } = await server.createDatabase(workload.setupSql)
-      const { child, url } = await start(relayedUrl, workplace.directory)
-      return {
-        url,
-        readSums: () => withClient(directUrl, async (client) => (await client.query(workload.verificationSql)).rows[0]),
-        async close() {
-          await endChild(child)
-          await distantPostgres.leave()
-        },
-      }
-    } catch (error) {
-      await distantPostgres.leave()
-      throw error
+/** Starts a server that uses the given database. */
+export type StartServer = (databaseUrl: string, directory: string) => Promise<Pick<Node, 'child' | 'url'>>
+
+export interface RunningOnPostgres extends Running, Pick<Database, 'directUrl'> {}
+
+/** Creates a database on the shared PostgreSQL server, and starts a server that reaches the database through the relay. */
+export async function openOnPostgres(
+  { setupSql, verificationSql }: Pick<Workload, 'setupSql' | 'verificationSql'>,
+  start: StartServer,
+  workplace: BenchContext,
+): Promise<RunningOnPostgres> {
+  const server = await distantPostgres.enter(workplace)
+  try {
+    const { directUrl, relayedUrl } = await server.createDatabase(setupSql)
+    const { child, url } = await start(relayedUrl, workplace.directory)
+    return {
+      url,
+      directUrl,
+      readSums: () => withClient(directUrl, async (client) => (await client.query(verificationSql)).rows[0]),
+      async close() {
+        await endChild(child)
+        await distantPostgres.leave()
+      },
     }
-  })
+  } catch (error) {
+    await distantPostgres.leave()
+    throw error
+  }
 }
 
-export function headraceOnPostgres(workload: Workload): Contenders {
-  return onPostgres(workload, async (databaseUrl, directory) => {
+/** Runs an app under `headrace start`. The app finds the URL of its database in BENCH_URL. */
+export function startHeadrace(app: URL, environment: Readonly<Record<string, string>> = {}): StartServer {
+  return async (databaseUrl, directory) => {
     const connection = await postgres('bench', { url: databaseUrl }).connect()
     await connection.migrate()
     await connection.close()
-    return startNode(directory, { BENCH_URL: databaseUrl }, workload.app)
-  })
+    return startNode(directory, { ...environment, BENCH_URL: databaseUrl }, app)
+  }
+}
+
+export function headraceOnPostgres(workload: Workload): Contenders {
+  return contendersOf(workload, (workplace) => openOnPostgres(workload, startHeadrace(workload.app), workplace))
 }
 
 export function poolOnPostgres(workload: Workload): Contenders {
-  return onPostgres(workload, async (databaseUrl) => {
+  const startPool: StartServer = async (databaseUrl) => {
     const { child, message } = await forkChild<{ url: string }>('../distance/pool.ts', [databaseUrl])
     return { child, url: message.url }
-  })
+  }
+  return contendersOf(workload, (workplace) => openOnPostgres(workload, startPool, workplace))
 }
 
 function withSqlite<Result>(file: string, work: (database: InstanceType<typeof DatabaseSync>) => Result): Result {

@@ -18,7 +18,7 @@ const stock = table<Item>(shop, 'stock').key('sku')
 const wallets = table<Wallet>(shop, 'wallet').key('buyer')
 const orders = table<Order>(shop, 'orders').key('id')
 
-const withTables = command('order.tables', {
+export const withTables = command('order.tables', {
   input,
   key: ({ sku }) => sku,
   tables: { stock, wallets, orders },
@@ -35,7 +35,7 @@ const withTables = command('order.tables', {
   },
 })
 
-const withDecide = command('order.decide', {
+export const withDecide = command('order.decide', {
   input,
   key: ({ sku }) => sku,
   databases: { shop },
@@ -72,7 +72,7 @@ const withDecide = command('order.decide', {
   },
 })
 
-const withDatabases = command('order.databases', {
+export const withDatabases = command('order.databases', {
   input,
   key: ({ sku }) => sku,
   databases: { shop },

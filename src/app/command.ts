@@ -8,13 +8,16 @@
  *   position within each key.
  */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkNames, checkInteger } from '../std/options/bounds.ts'
+import { checkBoolean, checkNames, checkInteger } from '../std/options/bounds.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { nearestWord } from '../std/text/nearest-word.ts'
 import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/contract.ts'
 import type { Optional } from '../std/options/optional-members-type.ts'
+import type { Received } from '../std/json/received-type.ts'
+import type { FollowUps } from './follow-up.ts'
 import { limitTable } from './options.ts'
+import { type Perform, performLimitsOf, type PerformOptions } from './perform.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
 import { checkTables, type Tables, type TableWriters } from './table.ts'
 
@@ -25,6 +28,8 @@ export interface Accepted<Result> {
   readonly events?: readonly EmittedEvent[]
   /** The cache keys of the query results that the command invalidates. */
   readonly invalidates?: readonly string[]
+  readonly send?: FollowUps | undefined
+  readonly cancel?: readonly string[] | undefined
 }
 
 /** An event that a command emits when the command is accepted. */
@@ -46,9 +51,13 @@ export interface AcceptOptions {
    * from the input alone. Otherwise use the command's `invalidates` option.
    */
   readonly invalidates?: readonly string[] | undefined
+  /** The commands to send, now or later, each described by `followUp`. They are sent if and only if this command commits. */
+  readonly send?: FollowUps | undefined
+  /** The names of the follow-ups to remove. They are removed before `send` takes effect. An unused name is ignored. */
+  readonly cancel?: readonly string[] | undefined
 }
 
-const acceptOptionNames = ['emit', 'invalidates']
+const acceptOptionNames = ['emit', 'invalidates', 'send', 'cancel']
 
 export interface Rejected<Code extends string> {
   readonly accepted: false
@@ -68,8 +77,9 @@ export function accept<Result>(result: Result, options?: AcceptOptions): Accepte
 export function accept(result: unknown = null, options?: AcceptOptions): Accepted<unknown> {
   if (options === undefined) return { accepted: true, result }
   checkNames('accept()', options, acceptOptionNames)
-  const { emit = [], invalidates = [] } = options
-  return { accepted: true, result, events: emit, invalidates }
+  const { emit = [], invalidates = [], send, cancel } = options
+  if (send === undefined && cancel === undefined) return { accepted: true, result, events: emit, invalidates }
+  return { accepted: true, result, events: emit, invalidates, send: typeof send === 'function' ? (send() ?? null) : send, cancel }
 }
 
 /**
@@ -110,6 +120,11 @@ export interface Submitted<Input, Caller = unknown> extends Identity<Caller> {
    * instead of reading a clock.
    */
   readonly acceptedAt: number
+  /**
+   * For a follow-up or a scheduled command, the time for which it was sent, in milliseconds since the Unix epoch. The
+   * command may be applied later than that. Undefined if a caller sent the command.
+   */
+  readonly dueAt?: number | undefined
 }
 
 export interface Applied<Input, Result, Caller = unknown> extends Submitted<Input, Caller> {
@@ -153,6 +168,10 @@ export interface CommandOptions<
    * the constraint.
    */
   readonly constraints?: Readonly<Record<string, Code>> | undefined
+  /** If true, callers cannot send the command. Only a follow-up or a schedule can. A command with `perform` is always internal. */
+  readonly internal?: boolean | undefined
+  /** The timeout, the retries and the concurrency of `perform`. */
+  readonly performOptions?: PerformOptions | undefined
   /** A one-line description of the command for /openapi.json. */
   readonly summary?: string | undefined
   /**
@@ -228,6 +247,7 @@ export interface Command<Name extends string = string, Input = never, Output = u
   readonly name: Name
   readonly options: CommandOptions<StandardSchemaV1<Input, Output>, Handles>
   readonly handlers: BatchHandlers<Output, Handles, unknown, Decision> | RunHandler<Output, Handles, Decision>
+  readonly perform?: Perform<Output, unknown> | undefined
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result; readonly code: Code }
   /**
@@ -236,6 +256,19 @@ export interface Command<Name extends string = string, Input = never, Output = u
    */
   readonly definition?: unknown
 }
+
+/** Marks the type of a command that callers cannot send. `Performed` is the result type of its `perform`. */
+export interface InternalCommand<Performed = unknown> {
+  /** Exists only for type inference. The property is never set at run time. */
+  readonly internalTypes: { readonly performed: Performed }
+}
+
+/** Returns true if only the app itself can send the command. */
+export const isInternal = ({ options, perform }: AnyCommand): boolean => options.internal === true || perform !== undefined
+
+/** Returns the names of the commands that callers can send. */
+export const publicNamesOf = (commands: ReadonlyMap<string, AnyCommand>): string[] =>
+  [...commands.values()].filter((command) => !isInternal(command)).map(({ name }) => name)
 
 /** A command with any input, result and rejection code types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a command are forgotten
@@ -265,6 +298,25 @@ export function checkName(what: string, name: string): void {
 }
 
 /**
+ * The result type of `perform` for a command that has none. TypeScript also infers it if `run` is written first, so the
+ * name of its property, which the error message shows, is the remedy.
+ */
+export interface NotPerformed {
+  readonly writePerformAboveRun: true
+}
+
+/** The second condition covers a `perform` that returns `any`, or that never returns. */
+type HasPerform<Performed> = [Performed] extends [NotPerformed] ? (keyof Performed extends keyof NotPerformed ? false : true) : true
+
+type PerformedContext<Performed> =
+  HasPerform<Performed> extends true
+    ? {
+        /** The result of `perform`, as it was stored. */
+        readonly performed: Received<Performed>
+      }
+    : unknown
+
+/**
  * Defines a command, either with `run` or with `load`, `decide` and `save`.
  *
  * Throws 'app-invalid' if the definition is incomplete.
@@ -278,19 +330,28 @@ export function command<
   CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
   Code extends string = never,
   T extends Tables = Record<never, never>,
+  Internal extends boolean = false,
+  Performed = NotPerformed,
 >(
   name: Name,
   // This is one signature with a union instead of two overloads. With overloads, the compiler reports the errors of both, and a
   // missing `key` is hard to find among them.
-  definition: CommandOptions<Schema, H, CallerSchema, Code, T> &
-    (
+  definition: CommandOptions<Schema, H, CallerSchema, Code, T> & {
+    readonly internal?: Internal | undefined
+    /**
+     * Calls an outside service before `run`, outside of any batch. The call may be repeated, always with the same `id`.
+     * Write `perform` above `run`, so that TypeScript can infer the type of `performed`.
+     */
+    readonly perform?: Perform<StandardSchemaV1.InferOutput<Schema>, Performed, StandardSchemaV1.InferOutput<CallerSchema>> | undefined
+  } & (
       | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, HandlerDecision, StandardSchemaV1.InferOutput<CallerSchema>> & {
           readonly run?: undefined
         })
       | {
           /** Runs one command. Its writes take effect only if it returns `accept()`. */
           readonly run: (
-            context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<CallerSchema>>,
+            context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<CallerSchema>> &
+              PerformedContext<Performed>,
           ) => Promise<HandlerDecision> | HandlerDecision
           readonly load?: undefined
         }
@@ -301,15 +362,21 @@ export function command<
   StandardSchemaV1.InferOutput<Schema>,
   ResultOf<HandlerDecision>,
   CodeOf<HandlerDecision> | NoInfer<Code>
->
+> &
+  (HasPerform<Performed> extends true ? InternalCommand<Performed> : [Internal] extends [true] ? InternalCommand : unknown)
 export function command(
   name: string,
   definition: CommandOptions<StandardSchemaV1, Handles> &
-    Optional<BatchHandlers<unknown, Handles, unknown, Decision> & { readonly run: (context: never) => unknown }>,
+    Optional<
+      BatchHandlers<unknown, Handles, unknown, Decision> & {
+        readonly run: (context: never) => unknown
+        readonly perform: Perform<never, unknown, never>
+      }
+    >,
 ): AnyCommand {
   checkName('command', name)
-  const { load, decide, save, run, ...options } = definition
-  checkNames(`command '${name}'`, options, commandOptionNames)
+  const { load, decide, save, run, perform, ...options } = definition
+  checkNames(`command '${name}'`, options, [...commandOptionNames, 'perform'])
   if (typeof options.input?.['~standard']?.validate !== 'function') {
     throw new HeadraceError(
       'app-invalid',
@@ -325,16 +392,20 @@ export function command(
   checkCommandOptions(name, options)
   checkTables(`command '${name}'`, options.tables)
   checkConstraints(name, options.constraints)
-  for (const [handler, value] of Object.entries({ load, decide, save, run })) {
+  for (const [handler, value] of Object.entries({ load, decide, save, run, perform })) {
     if (value !== undefined && typeof value !== 'function')
       throw new HeadraceError('app-invalid', `The ${handler} of command '${name}' is not a function.`)
   }
+  checkPerform(name, options, perform !== undefined, run !== undefined)
   if (run !== undefined && load === undefined && decide === undefined && save === undefined) {
+    // A step of a flow often uses no database. As a table command, it shares the round trips of the other steps.
+    if ((perform !== undefined || options.internal === true) && options.databases === undefined) options.tables ??= {}
     return Object.freeze({
       kind: 'command',
       name,
       options: Object.freeze(options),
       handlers: { run } as RunHandler<unknown, Handles, Decision>,
+      ...(perform !== undefined && { perform: perform as Perform<unknown, unknown> }),
     })
   }
   if (options.tables !== undefined)
@@ -370,6 +441,23 @@ function checkCommandOptions(
   checkRates(`command '${name}'`, rates)
   if (invalidates !== undefined && typeof invalidates !== 'function')
     throw new HeadraceError('option-invalid', `invalidates of command '${name}' must be a function.`)
+}
+
+function checkPerform(
+  name: string,
+  { internal, performOptions }: Partial<CommandOptions<StandardSchemaV1, Handles>>,
+  hasPerform: boolean,
+  hasRun: boolean,
+): void {
+  const refuse = (problem: string): never => {
+    throw new HeadraceError('app-invalid', `Command '${name}' ${problem}`)
+  }
+  if (internal !== undefined) checkBoolean(`internal of command '${name}'`, internal)
+  if (!hasPerform && performOptions !== undefined) refuse('has performOptions, but no perform.')
+  if (hasPerform && !hasRun) refuse('has perform, so it needs run, which receives the result as performed.')
+  if (hasPerform && internal === false)
+    refuse('has perform, so callers cannot send it. Remove internal: false, and send it as a follow-up.')
+  performLimitsOf(name, performOptions)
 }
 
 function checkConstraints(name: string, constraints: unknown): void {
@@ -410,6 +498,8 @@ const commandOptionNames = [
   'tables',
   'databases',
   'constraints',
+  'internal',
+  'performOptions',
   'summary',
   'retries',
   'onDeadLetter',

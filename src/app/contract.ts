@@ -2,6 +2,7 @@
 import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/app/contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
+import type { FollowUpList, FollowUpRef, FollowUpView } from '../link/follow-up-contract.ts'
 import type { LogEngine } from '../command-log/contract.ts'
 import type { QueueEngine } from '../queue/contract.ts'
 import type { AnyCommand, Command } from './command.ts'
@@ -67,6 +68,22 @@ export interface DeadLetterBox {
   blockedKeys(): Promise<(BlockedKey & InPartition)[]>
 }
 
+/** The stored follow-ups of an app, as `headrace scheduled` shows them. */
+export interface FollowUpBox {
+  /** Lists follow-ups in order of number, after the number `after`. The default `limit` is 100. */
+  list(options?: {
+    readonly after?: number | undefined
+    readonly limit?: number | undefined
+    readonly command?: string | undefined
+  }): Promise<FollowUpList>
+  /** Throws 'follow-up-unknown'. */
+  get(ref: FollowUpRef): Promise<FollowUpView>
+  /** Removes a follow-up, so that it is not applied, and returns it. Throws 'follow-up-unknown' or 'follow-up-started'. */
+  cancel(ref: FollowUpRef): Promise<FollowUpView>
+  /** Lets `perform` be called although home is a restored or moved copy. */
+  allowPerform(): Promise<void>
+}
+
 export interface StartOptions {
   readonly dataDir?: string | undefined
   /**
@@ -90,6 +107,7 @@ export interface App<
   readonly name: string
   readonly definition: Definition
   readonly deadLetters: DeadLetterBox
+  readonly followUps: FollowUpBox
   /** The interface through which a server's HTTP routes call the app. Its calls fail with 'app-not-started' until the app has started. */
   readonly link: Link
   /**

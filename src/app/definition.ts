@@ -9,6 +9,7 @@ import { checkedIdentify, type IdentifyOptions } from './identify-caller.ts'
 import { type AppOptions, deprecationsOf, type ResolvedOptions, resolveOptions } from './options.ts'
 import type { AnyQuery } from './query.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
+import { checkedSchedules, type Schedule } from './schedule.ts'
 import { databasesIn } from './table.ts'
 
 /** The settings with which an event topic is created. */
@@ -57,6 +58,8 @@ export interface AppDefinition<
   readonly queue?: QueueEngine | LogEngine | undefined
   /** The topics that commands emit events to, and the queue that hosts these topics. */
   readonly events?: EventOptions | LogEventOptions | undefined
+  /** The commands to send at recurring times, by the name of the schedule. Each time fires once, over all nodes. */
+  readonly schedules?: Readonly<Record<string, NoInfer<Schedule<Commands[number]>>>> | undefined
 }
 
 export interface Definition {
@@ -85,12 +88,13 @@ export interface Definition {
   readonly events: EventOptions | null
   /** The log to which the app publishes events. At most one of `events.queue` and `eventLog` is set. */
   readonly eventLog?: LogEngine | null
+  readonly schedules?: ReadonlyMap<string, Schedule>
 }
 
 /** Validates an app definition and resolves its defaults. Throws 'app-invalid', 'option-unknown', 'option-invalid' or 'topic-invalid'. */
 export function checkedDefinition(appDefinition: AppDefinition, environment: Readonly<Record<string, string | undefined>>): Definition {
   const options = resolveOptions(appDefinition, environment)
-  const { name, identify, rates, home, queue, events } = appDefinition
+  const { name, identify, rates, home, queue, events, schedules = {} } = appDefinition
   checkName('app', name)
   const commands = uniqueByName('command', appDefinition.commands)
   const queries = uniqueByName('query', appDefinition.queries ?? [])
@@ -110,6 +114,7 @@ export function checkedDefinition(appDefinition: AppDefinition, environment: Rea
     databases,
     home: homeOf(databases, home),
     namesHome: home !== undefined,
+    schedules: checkedSchedules(schedules, commands),
     ...commandSourceOf(queue === undefined ? 'none' : queue),
     ...(events === undefined ? { events: null } : checkedEvents(events)),
   })

@@ -92,6 +92,18 @@ export const limitTable = Object.freeze({
     1_000_000_000,
     'Maximum number of dead events, which are events that can never be published. At the limit, commands get 503 queue-full.',
   ),
+  sendBytesMax: number(
+    32 * 1024 ** 2,
+    1024,
+    256 * 1024 ** 2,
+    'Maximum total size of the follow-ups, cancelled names and events of one command, and of one batch. A command that sends more becomes a dead letter.',
+  ),
+  scheduledMax: number(
+    10_000_000,
+    1,
+    1_000_000_000,
+    'Limit on the follow-ups in home. At the limit, commands from callers get 503 queue-full. Follow-ups are never refused.',
+  ),
   queuePartitions: number(64, 1, 4096, "Number of partitions in the command queue. The number is fixed when the queue's topic is created."),
   queueTimeoutMs: number(
     10_000,
@@ -109,7 +121,7 @@ export type LimitName = keyof typeof limitTable
  * Limits that do not exist in an earlier release. They are optional, because programs and nodes built for that release
  * do not provide them.
  */
-type LaterLimit = 'deadLettersMax' | 'deadEventsMax'
+type LaterLimit = 'deadLettersMax' | 'deadEventsMax' | 'sendBytesMax' | 'scheduledMax'
 export type Limits = { readonly [K in Exclude<LimitName, LaterLimit>]: number } & { readonly [K in LaterLimit]?: number | undefined }
 
 export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {
@@ -134,7 +146,7 @@ export interface ResolvedOptions extends Limits {
 
 /** The option names that `defineApp` accepts. */
 const appOptionNames = [
-  ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events'],
+  ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events', 'schedules'],
   ...['dataDir', 'nodeName', 'linkHost', ...Object.keys(limitTable)],
 ]
 

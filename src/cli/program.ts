@@ -16,6 +16,7 @@ Examples:
   headrace balance --node http://10.0.0.5:8080   HAProxy in front of all nodes
   headrace plan run.json --rate 5000     estimate the nodes for this rate
   headrace dlq ls                        list commands that failed permanently
+  headrace scheduled ls                  list follow-ups and schedules
   headrace backup backups/monday         back up a running app
   headrace migrate app.ts                create PostgreSQL/MySQL/MariaDB tables
   headrace tx ls app.ts                  list transactions in doubt
@@ -37,6 +38,7 @@ const commands: Readonly<Record<string, () => Promise<(program: Command) => void
   balance: async () => (await import('./balance/command.ts')).addBalance,
   plan: async () => (await import('./plan/command.ts')).addPlan,
   dlq: async () => (await import('./dlq/command.ts')).addDlq,
+  scheduled: async () => (await import('./scheduled/command.ts')).addScheduled,
   outcomes: async () => (await import('./outcomes/command.ts')).addOutcomes,
   backup: async () => (await import('./backup/command.ts')).addBackup,
   restore: async () => (await import('./restore/command.ts')).addRestore,

@@ -2,5 +2,6 @@
 export { createClient, type ClientOptions } from './client.ts'
 export { ClientError } from './error.ts'
 export type { Fetch, FetchInit, FetchReply } from './single-request.ts'
-export type { CallOptions, Client, CommandOptions, GivenHeaders, HeaderFields, HeadersOption, Received, WithAnyHeaders } from './types.ts'
+export type { Received } from '../std/json/received-type.ts'
+export type { CallOptions, Client, CommandOptions, GivenHeaders, HeaderFields, HeadersOption, WithAnyHeaders } from './types.ts'
 export type { Outcome } from '../app/contract.ts'

@@ -3,6 +3,7 @@
  * `client.order.buy`.
  */
 import type { App, Outcome } from '../app/contract.ts'
+import type { Received } from '../std/json/received-type.ts'
 
 export type HeaderFields = Readonly<Record<string, string>>
 
@@ -41,17 +42,6 @@ export interface CommandOptions extends CallOptions {
  */
 export type WithAnyHeaders<Options> = Omit<Options, 'headers'> & { readonly headers?: HeadersOption | undefined }
 
-/** The type of a value after a round trip through JSON. A `Date` becomes a string, and functions are dropped. */
-export type Received<Value> = unknown extends Value
-  ? Value
-  : Value extends { toJSON(): infer Text }
-    ? Text
-    : Value extends string | number | boolean | null | undefined
-      ? Value
-      : Value extends (...args: never[]) => unknown
-        ? never
-        : { readonly [Key in keyof Value]: Received<Value[Key]> }
-
 /** The name and the type information of a command or a query. */
 interface TypedCall {
   readonly name: string
@@ -82,7 +72,12 @@ export type Client<Of extends App> =
     ? string extends Commands[number]['name']
       ? // biome-ignore lint/suspicious/noExplicitAny: of an app without types nothing is known
         any
-      : Omit<Tree<{ [Call in Commands[number] as Call['name']]: CommandCall<Call> }>, 'query'> & {
+      : Omit<
+          Tree<{
+            [Call in Commands[number] as Call extends { readonly internalTypes: unknown } ? never : Call['name']]: CommandCall<Call>
+          }>,
+          'query'
+        > & {
           readonly query: Tree<{ [Call in Queries[number] as Call['name']]: QueryCall<Call> }>
         }
     : never

@@ -82,6 +82,7 @@ export function hasNewerCommands({ self, clusterState }: Pick<ElectionState, 'se
   const find = (nodeName: string | undefined): NodeRow | undefined => clusterState.nodes.find(({ name }) => name === nodeName)
   const [ownNode, owner] = [find(self), find(clusterState.ownership?.node)]
   if (ownNode === undefined || owner === undefined || ownNode === owner || ownNode.draining || ownNode.joined < owner.joined) return false
-  const known = new Set(owner.about.commands)
-  return ownNode.about.commands.some((command) => !known.has(command))
+  const namesOf = ({ about }: NodeRow): string[] => [...about.commands, ...(about.internal ?? [])]
+  const known = new Set(namesOf(owner))
+  return namesOf(ownNode).some((command) => !known.has(command))
 }

@@ -5,6 +5,7 @@
  * When the owner changes, commands without a response are resent to the next owner in their original order, so callers
  * only wait a little longer. An id is applied only once, so resending causes no duplicates.
  */
+import { isInternal } from '../app/command.ts'
 import { isIPv6 } from 'node:net'
 import { identityRule } from '../app/identify-caller.ts'
 import { noCounts } from '../home/contract.ts'
@@ -161,7 +162,8 @@ export class NodeLink implements Link, CommandHolder {
   }
 
   #definesCommand(command: string): boolean {
-    return this.#dependencies.definition.commands.has(command)
+    const definition = this.#dependencies.definition.commands.get(command)
+    return definition !== undefined && !isInternal(definition)
   }
 
   /** Returns true if the owner refused the command as unknown, but the next owner defines it. The command is then resent. */

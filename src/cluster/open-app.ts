@@ -12,6 +12,7 @@ import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../
 import type { LinkServerOptions } from '../link/server.ts'
 import { databasesOperation } from '../owner/health/database-probes.ts'
 import { Authenticator } from '../owner/authenticator.ts'
+import { checkSchedules } from '../owner/follow-ups/schedules.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { Queries } from '../owner/queries/query-service.ts'
 import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
@@ -21,7 +22,10 @@ import { CacheFreshness } from './cache-freshness.ts'
 import { NodeLink } from './node-link.ts'
 
 export interface OpenAppOptions
-  extends Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'previousOwner' | 'watch' | 'now'> {
+  extends Pick<
+    OpenOwnerOptions,
+    'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'previousOwner' | 'watch' | 'now' | 'performRunner' | 'onOpen'
+  > {
   readonly identify: Link['identify']
   /** Called after home has been opened, so that the app's database files exist. */
   readonly openLoader: () => Promise<QueryLoader>
@@ -58,6 +62,7 @@ const alwaysHonoredOutcomesMin = 50_000_000
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
   const { outcomesMax } = definition.options
+  if (options.previousOwner === null) await checkSchedules(definition)
   const baseHomeOptions = homeOptions(options)
   const home = await findHome(baseHomeOptions, {
     named: definition.namesHome ?? true,

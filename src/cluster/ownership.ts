@@ -8,6 +8,7 @@
  * Commands are sent to `link`, which is either the owner in this process or the connection to the node that owns home
  * (see `standby-link.ts`). `link` is null while the owner is changing.
  */
+import { isInternal, publicNamesOf } from '../app/command.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
 import type { LinkClient } from '../link/client.ts'
@@ -167,7 +168,9 @@ export class OwnershipController {
     const fit = this.role !== 'standby' || this.#eligibility.isEligible
     const { client } = this.#standby
     const sends = this.#pending.size > 0 || (client !== null && (this.role === 'changing' || client.hasUnreadCalls))
-    const names = { commands: [...definition.commands.keys()], queries: [...definition.queries.keys()] }
+    const commands = publicNamesOf(definition.commands)
+    const internal = [...definition.commands.values()].filter(isInternal).map(({ name }) => name)
+    const names = { commands, queries: [...definition.queries.keys()], ...(internal.length > 0 && { internal }) }
     const problem = this.#readiness.localProblem
     return {
       host,

@@ -32,8 +32,10 @@ export interface NodeInfo {
   readonly ownServer?: true
   /** The Headrace version that the node runs. */
   readonly version: string
-  /** The names of the commands that the node's app defines. */
+  /** The names of the commands that the node's app defines, and that callers can send. */
   readonly commands: readonly string[]
+  /** The names of the app's internal commands. Omitted if there are none. */
+  readonly internal?: readonly string[]
   /** The names of the queries that the node's app defines. Nodes of version 0.2.0 omit this field. */
   readonly queries?: readonly string[]
   /** The number of the last batch whose invalidations the node's cache has received. */

@@ -1,6 +1,6 @@
 /**
  * Defines the interface of home, the database that stores Headrace's own state: command ids, outcomes, waiting
- * commands, dead letters and events. A batch takes effect when home commits it.
+ * commands, dead letters, events and follow-ups. A batch takes effect when home commits it.
  *
  * An implementation must guarantee the following:
  * - `append` and `commit` resolve only after their data is on disk, or is stored by the engine's own quorum.
@@ -13,6 +13,7 @@ import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contra
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 import type { HealthProbe } from '../std/async/health-probe.ts'
+import type { FollowUpChanges, FollowUpOrigin, FollowUpStore } from './follow-up-contract.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
@@ -49,6 +50,8 @@ export interface Entry {
   readonly suspect: boolean
   /** The W3C trace context of the command, if any (see `parseTraceparent`). */
   readonly traceparent?: string | undefined
+  /** Present if the app itself sent the command, as a follow-up or by a schedule. */
+  readonly followUp?: FollowUpOrigin | undefined
 }
 
 /** Describes a command that home already has under a given id. */
@@ -113,6 +116,11 @@ export interface RedriveResult {
    * key. The result of `drop` has the same field.
    */
   readonly blocked: boolean
+  /**
+   * Present if the dead letter was a follow-up that had not reached its key, such as one whose `perform` failed. Such a
+   * dead letter is not parked. Instead, the follow-up with this number is due again.
+   */
+  readonly rescheduled?: number
 }
 
 /** An event that a command emitted. The event is published after the command has committed. */
@@ -195,6 +203,7 @@ export interface BatchRecord {
    * the read positions past them.
    */
   readonly setAside?: readonly SetAsideEvent[] | undefined
+  readonly followUps?: FollowUpChanges | undefined
 }
 
 export interface Committed {
@@ -283,6 +292,8 @@ export interface HomeCounts {
   readonly events: number
   /** The number of dead events. Nodes of earlier releases omit this field. */
   readonly deadEvents?: number
+  /** The number of stored follow-ups. Nodes of earlier releases omit this field. */
+  readonly followUps?: number
   /** The time when the oldest waiting command was accepted, or null if no command is waiting. */
   readonly oldestAcceptedAt: number | null
 }
@@ -300,6 +311,7 @@ export const noCounts: HomeCounts = Object.freeze({
   blockedKeys: 0,
   events: 0,
   deadEvents: 0,
+  followUps: 0,
   oldestAcceptedAt: null,
 })
 
@@ -357,12 +369,14 @@ export interface Home {
   readonly interrupted: boolean
   /** The command that was running alone when the previous owner stopped, or null if no command was. */
   readonly lastAttempted: Entry | null
+  readonly followUps: FollowUpStore
 
   /**
    * Persists commands in the given order. Skips and returns the commands whose id home already has. Suspects are parked
    * immediately, and their keys are blocked with `retryAt` 0, which makes the keys due for a retry at once.
+   * `followUps` takes effect in the same commit.
    */
-  append(entries: readonly Entry[]): Promise<KnownId[]>
+  append(entries: readonly Entry[], followUps?: FollowUpChanges): Promise<KnownId[]>
   /**
    * Returns the waiting commands after position `after` that are not parked, in order of position. Returns at least one
    * command if any exists, even if it exceeds `bytesMax`.
@@ -421,7 +435,8 @@ export interface Home {
   redrive(positions: readonly number[], wanted?: (deadLetter: DeadLetter) => boolean): Promise<RedriveResult[]>
   /**
    * Deletes a dead letter. The command's outcome stays 'failed'. If the dead letter blocked its key, the key resumes
-   * (`retryAt` 0) unless another dead letter blocks the key. Returns null if the dead letter does not exist.
+   * (`retryAt` 0) unless another dead letter blocks the key. Also deletes the row of the dead letter's follow-up. Returns null
+   * if the dead letter does not exist.
    */
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null>
 

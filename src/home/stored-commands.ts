@@ -62,6 +62,10 @@ export interface RedrivePlan {
   readonly parked: Entry[]
   /** The blocked keys whose commands can run again after the redrive. */
   readonly resumedKeys: string[]
+  /** The numbers of the follow-ups that are due again. */
+  readonly rescheduled: number[]
+  /** The ids whose outcomes must be deleted, because their commands will run again. */
+  readonly ids: string[]
 }
 
 /**
@@ -72,11 +76,22 @@ export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, wait
   const leaving = new Set(deadLetters.map(({ position }) => position))
   const stillBlocked = new Set(blocking.flatMap(({ position, key }) => (leaving.has(position) ? [] : [key])))
   const parked = new Map<string, Entry>()
+  const rescheduled = new Map<string, number>()
   const results = deadLetters.map((deadLetter): RedriveResult => {
-    const { position, id, key, blocks } = deadLetter
-    const known = newerCommandState(deadLetter, outcomes.get(id), parked.has(id) || waits(id))
+    const { position, id, key, blocks, followUp } = deadLetter
+    const known = newerCommandState(deadLetter, outcomes.get(id), parked.has(id) || rescheduled.has(id) || waits(id))
+    if (known === undefined && followUp?.failure !== undefined) {
+      rescheduled.set(id, followUp.number)
+      return { position, key, known, blocked: false, rescheduled: followUp.number }
+    }
     if (known === undefined) parked.set(id, redrivenEntry(deadLetter))
     return { position, key, known, blocked: !stillBlocked.has(key) && (known === undefined || blocks) }
   })
-  return { results, parked: [...parked.values()], resumedKeys: [...new Set(results.flatMap(({ key, blocked }) => (blocked ? [key] : [])))] }
+  return {
+    results,
+    parked: [...parked.values()],
+    resumedKeys: [...new Set(results.flatMap(({ key, blocked }) => (blocked ? [key] : [])))],
+    rescheduled: [...rescheduled.values()],
+    ids: [...parked.keys(), ...rescheduled.keys()],
+  }
 }

@@ -16,8 +16,10 @@
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'
+import type { FollowUpFilter } from '../home/follow-up-contract.ts'
 import type { DeadItem } from '../queue/outbox/feed-contract.ts'
 import type { Finding } from './doctor-report-contract.ts'
+import type { FollowUpList, FollowUpRef, FollowUpView } from './follow-up-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
@@ -131,6 +133,7 @@ export interface QueryMessage extends Sender {
 /** The facts about an app that an edge needs, because the edge does not load the app itself. */
 export interface AppDescription {
   readonly name: string
+  /** The names of the commands that callers can send. */
   readonly commands: readonly string[]
   readonly queries: readonly string[]
   /** The settings for identifying callers, or null if the app has no `identify`. */
@@ -266,6 +269,14 @@ export interface Operations {
   redriveEvent?(position: number): Promise<void>
   /** Discards a dead event. Throws 'dead-letter-unknown'. */
   dropEvent?(position: number): Promise<void>
+  /** Lists stored follow-ups, and the app's schedules. Throws 'option-invalid'. */
+  followUps?(filter: FollowUpFilter): Promise<FollowUpList>
+  /** Returns a stored follow-up. Throws 'follow-up-unknown'. */
+  followUp?(ref: FollowUpRef): Promise<FollowUpView>
+  /** Removes a follow-up, so that it is not applied, and returns it. Throws 'follow-up-unknown' or 'follow-up-started'. */
+  cancelFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
+  /** Lets `perform` be called although home is a restored or moved copy. */
+  allowPerform?(): Promise<void>
   /** Returns the results of the owner's health checks, both failed and passed. Responds within seconds, even if home is unresponsive. */
   troubles?(): Promise<Finding[]>
   /** Checks whether this node can open a new connection to each database server. Responds within seconds. */
@@ -335,6 +346,10 @@ const operationTable = {
   deadEvents: { by: 'owner' },
   redriveEvent: { by: 'owner', once: true },
   dropEvent: { by: 'owner', once: true },
+  followUps: { by: 'owner' },
+  followUp: { by: 'owner' },
+  cancelFollowUp: { by: 'owner', once: true },
+  allowPerform: { by: 'owner' },
   troubles: { by: 'owner' },
   databases: { by: 'node' },
   nodes: { by: 'node' },

@@ -2,6 +2,7 @@
  * The metrics for alerts that a node reports about its own health and about the other nodes. They are reported promptly
  * even if a database is unresponsive.
  */
+import type { FollowUpMetrics } from './follow-up-contract.ts'
 
 /**
  * The reasons why writes can fail:
@@ -52,6 +53,8 @@ export interface OwnerHealthMetrics {
   readonly limits?: readonly LimitMetrics[]
   /** Present only if the app reads commands from a Kafka or RocketMQ log. */
   readonly log?: LogHealthMetrics
+  /** Absent if the owner runs an earlier release. */
+  readonly followUps?: FollowUpMetrics
 }
 
 /** Health metrics of a node that shares its home with other nodes. */

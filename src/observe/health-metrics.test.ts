@@ -52,3 +52,18 @@ test('a node that is no longer the owner reports no batch ages, and a stopped ap
   expect((await scrape({ ...owning({}), owner: null })).join()).not.toContain('_age_')
   expect(await scrape(null)).toEqual([])
 })
+
+test('follow-ups are reported by an owner that knows them', async () => {
+  const scrape = scraper()
+  const ofFollowUps = async (health: HealthMetrics) => (await scrape(health)).filter((line) => /follow_up|perform/.test(line))
+  const followUps = { stored: 9, due: 4, lateMs: 1_500, performing: [{ command: 'charge', calls: 2 }], isPerformPaused: false }
+
+  expect(await ofFollowUps(owning({ followUps }))).toEqual([
+    'headrace_stored_follow_ups 9',
+    'headrace_due_follow_ups 4',
+    'headrace_follow_up_late_seconds 1.5',
+    'headrace_perform_running_calls{command="charge"} 2',
+    'headrace_perform_paused 0',
+  ])
+  expect(await ofFollowUps(owning({}))).toEqual([])
+})

@@ -150,6 +150,23 @@ export function createHealthGauges(registry: Registry, app: string): { update(he
         ],
       ),
   )
+  gauge({ name: 'headrace_stored_follow_ups', help: 'Follow-ups in home, whether they are due or not.' }, ({ owner }) =>
+    singleSeries(owner?.followUps?.stored),
+  )
+  gauge({ name: 'headrace_due_follow_ups', help: 'Follow-ups that are due, and wait for their turn.' }, ({ owner }) =>
+    singleSeries(owner?.followUps?.due),
+  )
+  gauge({ name: 'headrace_follow_up_late_seconds', help: 'How long the first due follow-up has waited; 0 if none is due.' }, ({ owner }) =>
+    singleSeries(owner?.followUps?.lateMs, 1_000),
+  )
+  gauge(
+    { name: 'headrace_perform_running_calls', help: 'Calls of perform that are running.', labelNames: ['command'] },
+    ({ owner }) => owner?.followUps?.performing.map(({ command, calls }) => [calls, { command }]) ?? [],
+  )
+  gauge(
+    { name: 'headrace_perform_paused', help: '1 while perform is not called, because home is a restored or moved copy.' },
+    ({ owner }) => singleSeries(owner?.followUps && Number(owner.followUps.isPerformPaused)),
+  )
   const limitGauge = (name: string, help: string, read: (limit: LimitMetrics) => number | null): void =>
     gauge({ name, help, labelNames: ['limit'] }, ({ owner }) =>
       (owner?.limits ?? []).flatMap((each) => singleSeries(read(each)).map(([value]): Series => [value, { limit: each.limit }])),

@@ -100,3 +100,19 @@ test('a flood of per-command lines is limited to 1,000 per second, and the omitt
   publish('headrace:admission', () => refusal)
   expect(lines.at(-1)).toMatchObject({ level: 'debug', message: 'refused', fields: { leftOut: 500 } })
 })
+
+test('a failing service causes one line per command in ten seconds, which counts the omitted calls', () => {
+  let now = 0
+  const { lines } = logOf('a', { now: () => now })
+  const failure = { code: 'perform-failed', message: 'down' }
+  const call = { app: 'a', command: 'charge', id: 'i', attempt: 1, ms: 2, failure }
+  publish('headrace:perform', () => ({ ...call, failure: null }))
+  publish('headrace:perform', () => ({ ...call, app: 'b' }))
+  for (; now <= 10_000; now += 10) publish('headrace:perform', () => call)
+  publish('headrace:perform', () => ({ ...call, command: 'mail' }))
+  expect(lines.map(({ level, message, fields }) => [level, message, fields['leftOut']])).toEqual([
+    ['warn', "A call of perform of 'charge' failed: down", undefined],
+    ['warn', "A call of perform of 'charge' failed: down", 999],
+    ['warn', "A call of perform of 'mail' failed: down", undefined],
+  ])
+})

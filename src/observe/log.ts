@@ -42,13 +42,19 @@ export interface LogOptions {
  */
 const commandLinesMax = 1_000
 
+/**
+ * Each command gets at most one line about a failed call of `perform` in this many milliseconds. An outside service can
+ * be down for hours, and every call fails during that time.
+ */
+const performWindowMs = 10_000
+
 /** Returns true if the logger's level is detailed enough for one line per command. */
 export function logsEachCommand({ level }: Logger): boolean {
   return level === 'debug' || level === 'trace'
 }
 
 /**
- * Logs the app's notices, dead letters, retries and recoveries, and the parked sagas of this process. Returns a
+ * Logs the app's notices, dead letters, retries, failed calls of `perform` and recoveries, and the parked sagas of this process. Returns a
  * function that stops the logging.
  */
 export function logEvents(app: string, logger: Logger, options: LogOptions = {}): () => void {
@@ -57,12 +63,12 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
    * Creates a rate limiter for one kind of log line. The returned function returns null if the line must be omitted.
    * Otherwise it returns the log field that counts the previously omitted lines.
    */
-  const createLineBudget = (max: number): (() => OmittedCount | null) => {
+  const createLineBudget = (max: number, perMs = windowMs): (() => OmittedCount | null) => {
     let windowStart = now()
     let lines = 0
     let leftOut = 0
     return () => {
-      if (now() - windowStart >= windowMs) {
+      if (now() - windowStart >= perMs) {
         windowStart = now()
         lines = 0
       }
@@ -108,11 +114,26 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
         `Recovered: ${queued} commands are waiting, ${redone} batches were finished.`,
       ),
     ),
+    logFailedCalls(app, logger, () => createLineBudget(1, performWindowMs)),
     ...(logsEachCommand(logger) ? logCommands(app, logger, createLineBudget(commandLinesMax)) : []),
   ]
   return () => {
     for (const close of closers.splice(0)) close()
   }
+}
+
+/** Each command has its own budget of lines, so that one failing service does not hide another. */
+function logFailedCalls(app: string, logger: Logger, createBudget: () => () => OmittedCount | null): () => void {
+  const budgets = new Map<string, () => OmittedCount | null>()
+  return listen('headrace:perform', ({ app: eventApp, command, id, attempt, ms, failure }) => {
+    if (eventApp !== app || failure === null) return
+    const takeLine = budgets.get(command) ?? createBudget()
+    budgets.set(command, takeLine)
+    const leftOut = takeLine()
+    if (leftOut === null) return
+    const fields = { app, command, id, attempt, code: failure.code, ms: roundToTenths(ms), ...leftOut }
+    logger.warn(fields, `A call of perform of '${command}' failed: ${failure.message}`)
+  })
 }
 
 /**

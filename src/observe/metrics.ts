@@ -172,6 +172,19 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
     'Commands that were dead-lettered, by the code of their error.',
     ['command', 'code'],
   )
+  const performCalls = new Counters(
+    registry,
+    'headrace_perform_calls_total',
+    'Calls of perform that have ended, by outcome: ok, or the error code of the failure.',
+    ['command', 'outcome'],
+  )
+  const performTime = new Histograms(
+    registry,
+    'headrace_perform_duration_seconds',
+    'Duration of a call of perform.',
+    ['command'],
+    durations,
+  )
   const appendTime = new Histograms(registry, 'headrace_append_duration_seconds', 'Time to write waiting commands to home.', [], durations)
   const appended = new Counters(registry, 'headrace_appended_commands_total', 'Waiting commands that were written to home.', [])
   const queryTime = new Histograms(registry, 'headrace_query_duration_seconds', 'Duration of a query.', ['query', 'ok'], durations)
@@ -208,6 +221,10 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
     on('headrace:retry', (event) => retries.add(1, event.way)),
     on('headrace:conflict', (event) => conflicts.add(1, command(event.command))),
     on('headrace:dead-letter', (event) => dead.add(1, command(event.command), event.code)),
+    on('headrace:perform', (event) => {
+      performCalls.add(1, command(event.command), event.failure?.code ?? 'ok')
+      performTime.observe(event.ms / 1_000, command(event.command))
+    }),
     on('headrace:append', (event) => {
       appendTime.observe(event.ms / 1_000)
       appended.add(event.commands)

@@ -7,8 +7,9 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { afterTest, startForTest, temporaryFolder } from '../../test/support/apps.ts'
 import { headrace } from '../edge/index.ts'
-import { accept, command, defineApp } from '../index.ts'
+import { accept, command, defineApp, followUp } from '../index.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import { createTestApp } from '../testing/test-app.ts'
 import { traceCommands } from './traces.ts'
 
 const exporter = new InMemorySpanExporter()
@@ -171,4 +172,58 @@ it('a command whose trace is not sampled has no spans, but its events still prop
   })
   expect(await published()).toEqual([expect.stringMatching(new RegExp(`^00-${traceId}-[0-9a-f]{16}-00$`))])
   expect(exporter.getFinishedSpans()).toEqual([])
+})
+
+describe('a follow-up', () => {
+  /** Starts an app whose `perform` makes a span of its own, and fails at the first attempt. */
+  async function payments(schedule = false) {
+    const shared = { input: z.object({}), key: () => 'k' }
+    const charge = command('charge', {
+      ...shared,
+      async perform({ attempt }) {
+        await Promise.resolve()
+        if (attempt === 1) throw new Error('the bank is down')
+        trace.getTracer('test').startSpan('POST bank').end()
+      },
+      run: () => accept(),
+    })
+    const pay = command('pay', { ...shared, run: () => accept(null, { send: [followUp(charge, {})] }) })
+    const schedules = schedule ? { nightly: { cron: '0 3 * * *', command: pay, input: {} } } : {}
+    const app = await createTestApp(defineApp({ name: 'shop', commands: [pay, charge], schedules }), { now: () => Date.UTC(2030, 0, 1) })
+    afterTest(() => app.stop())
+    return { app, pay }
+  }
+
+  it('continues the trace of its cause, with an active span for each call of perform', async () => {
+    const { app, pay } = await payments()
+    await app.submit(pay, {})
+    await app.advance(60_000)
+    const spans = exporter.getFinishedSpans()
+    const charge = spanIn(spans, 'charge')
+
+    expect(new Set(spans.map((span) => span.spanContext().traceId)).size).toBe(1)
+    expect(parentsOf(spans)).toMatchObject({ 'charge': 'pay', 'perform charge': 'pay', 'POST bank': 'perform charge' })
+    expect(namesOf(spans.filter((span) => span.parentSpanContext?.spanId === charge.spanContext().spanId))).toEqual(['apply', 'wait'])
+    expect(charge.attributes).toEqual({ 'headrace.command': 'charge', 'headrace.id': app.outcomes[1]?.id, 'headrace.outcome': 'committed' })
+    expect(spans.filter(({ name }) => name === 'perform charge')).toMatchObject([
+      { attributes: { 'headrace.attempt': 1 }, status: { code: SpanStatusCode.ERROR, message: 'the bank is down' } },
+      { attributes: { 'headrace.attempt': 2, 'headrace.id': app.outcomes[1]?.id }, status: { code: SpanStatusCode.UNSET } },
+    ])
+  })
+
+  it('has no spans if the trace of its cause is not sampled', async () => {
+    const { app, pay } = await payments()
+    const unsampled = trace.setSpanContext(context.active(), { traceId, spanId: 'b7ad6b7169203331', traceFlags: 0 })
+    await context.with(unsampled, () => app.submit(pay, {}))
+    await app.advance(60_000)
+
+    expect([app.outcomes.length, exporter.getFinishedSpans()]).toEqual([2, []])
+  })
+
+  it('starts a trace if a schedule has sent it', async () => {
+    const { app } = await payments(true)
+    await app.advance(4 * 3_600_000)
+
+    expect(parentsOf(exporter.getFinishedSpans())).toHaveProperty('pay', undefined)
+  })
 })

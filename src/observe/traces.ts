@@ -7,6 +7,14 @@
  *
  * The span of a batch has the children `load`, `decide`, `save` and `commit`. It belongs to the trace of the batch's
  * first command, and has links to all of the batch's commands. Commands whose traces are not sampled get no spans.
+ *
+ * A follow-up inherits the trace context of its cause, so all steps of a flow are children of the request that began it:
+ *
+ *   order.buy
+ *     perform payment.charge    one call of perform
+ *     payment.charge            from the follow-up's acceptance to the commit, with `wait` and `apply`
+ *
+ * A follow-up without a trace context, such as the command of a schedule, starts a new trace.
  */
 import {
   type Attributes,
@@ -25,6 +33,10 @@ import type { Entry, StoredOutcome } from '../home/contract.ts'
 import type { Caller, Settled } from '../link/contract.ts'
 import { type DiagnosticEvents, listen } from '../std/diagnostics.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
+
+/** The maximum length of an error message in a span's status, in characters. */
+const messageCharactersMax = 300
 
 /**
  * Creates spans for all commands that this process sends or applies, using the registered tracer provider. Returns a
@@ -35,6 +47,7 @@ export function traceCommands(): () => void {
   const closers = [
     listen('headrace:request', (request) => traceRequest(tracer, request)),
     listen('headrace:batch', (batch) => traceBatch(tracer, batch)),
+    listen('headrace:perform-call', (event) => tracePerform(tracer, event)),
   ]
   return () => {
     for (const close of closers.splice(0)) close()
@@ -87,19 +100,36 @@ function endWith(span: Span, outcome: StoredOutcome['status'] | 'kept' | 'refuse
   span.end(at)
 }
 
+/** Runs a call of `perform` in a span that is the active span, so that the call's own requests continue the trace. */
+function tracePerform(tracer: Tracer, event: DiagnosticEvents['headrace:perform-call']): void {
+  const { call, run } = event
+  const attributes = { 'headrace.command': call.command, 'headrace.id': call.id, 'headrace.attempt': call.attempt }
+  event.run = () =>
+    tracer.startActiveSpan(`perform ${call.command}`, { attributes }, contextOf(call.traceparent), async (span) => {
+      try {
+        return await run()
+      } catch (error) {
+        span.setStatus({ code: SpanStatusCode.ERROR, message: errorMessage(error, messageCharactersMax) })
+        throw error
+      } finally {
+        span.end()
+      }
+    })
+}
+
 interface TracedCommand {
   readonly entry: Entry
   readonly status: StoredOutcome['status']
-  /** The context of the span of the command's request. */
+  /** The context of the span that has the command's name. */
   readonly request: SpanContext
 }
 
 function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): void {
-  const commands = sampledCommands(batch)
-  const [first] = commands
-  if (first === undefined) return
   const end = Date.now()
   const begin = end - batch.ms
+  const commands = sampledCommands(batch, (entry, status) => recordFollowUp(tracer, entry, status, begin, end))
+  const [first] = commands
+  if (first === undefined) return
   const recordSpan = (name: string, parent: Context, from: number, to: number, attributes: Attributes = {}): void =>
     tracer.startSpan(name, { startTime: from, attributes }, parent).end(to)
   const startApplySpan = ({ entry, request }: TracedCommand, links: readonly SpanContext[]): Span => {
@@ -137,14 +167,28 @@ function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): 
   for (const command of commands.slice(1)) endWith(startApplySpan(command, [span.spanContext()]), command.status, end)
 }
 
+/** Records the span of a follow-up, which has no request that would record it. */
+function recordFollowUp(tracer: Tracer, entry: Entry, status: StoredOutcome['status'], begin: number, end: number): SpanContext {
+  const { command, id, acceptedAt, traceparent } = entry
+  // Home stores an id as command/tenant/id.
+  const attributes = { 'headrace.command': command, 'headrace.id': id.split('/').slice(2).join('/') }
+  const span = tracer.startSpan(command, { startTime: Math.min(acceptedAt, begin), attributes }, contextOf(traceparent))
+  endWith(span, status, end)
+  return span.spanContext()
+}
+
 /** Returns the commands that were applied in this batch and whose traces are sampled. */
-function sampledCommands({ outcomes, repeated }: DiagnosticEvents['headrace:batch']): TracedCommand[] {
+function sampledCommands(
+  { outcomes, repeated }: DiagnosticEvents['headrace:batch'],
+  spanOfFollowUp: (entry: Entry, status: StoredOutcome['status']) => SpanContext,
+): TracedCommand[] {
   const sampled: TracedCommand[] = []
   for (const [command, { status }] of outcomes) {
     const { entry } = command
-    if (entry.traceparent === undefined || repeated.has(command)) continue
-    const request = parseTraceparent(entry.traceparent)
-    if (isSampled(request)) sampled.push({ entry, status, request })
+    const parent = entry.traceparent === undefined ? undefined : parseTraceparent(entry.traceparent)
+    if (repeated.has(command) || (parent !== undefined && !isSampled(parent))) continue
+    const request = entry.followUp === undefined ? parent : spanOfFollowUp(entry, status)
+    if (request !== undefined && isSampled(request)) sampled.push({ entry, status, request })
   }
   return sampled
 }
@@ -152,6 +196,9 @@ function sampledCommands({ outcomes, repeated }: DiagnosticEvents['headrace:batc
 const isSampled = ({ traceFlags }: SpanContext): boolean => (traceFlags & TraceFlags.SAMPLED) !== 0
 
 const withParent = (parent: SpanContext): Context => trace.setSpanContext(ROOT_CONTEXT, parent)
+
+const contextOf = (traceparent: string | undefined): Context =>
+  traceparent === undefined ? ROOT_CONTEXT : withParent(parseTraceparent(traceparent))
 
 function parseTraceparent(traceparent: string): SpanContext {
   const [, traceId = '', spanId = '', flags = ''] = traceparent.split('-')

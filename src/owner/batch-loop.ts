@@ -1,13 +1,15 @@
 /**
  * The owner's main loop, which applies the waiting commands one batch after the other. Each iteration has these steps:
  *
+ *   due      Due follow-ups join the waiting commands (follow-ups/follow-ups.ts).
  *   persist  Commands whose callers get a 202 response, and commands that do not fit in
  *            memory, are written to home, in order and in appends of bounded size.
  *   read     Commands that are stored only in home are read back into memory, in order.
  *   apply    The waiting commands are applied as one batch (batch/apply.ts). After the
  *            commit, stale cached results are dropped, and then the outcomes are sent.
  *   parked   Parked commands whose keys are due for a retry run in a separate batch.
- *   log      Command log positions that no batch has committed are committed separately.
+ *   rest     Command log positions and changes to follow-ups that no batch has committed
+ *            are committed separately.
  *
  * The loop uses no timers. An idle loop adds no latency, and a busy loop gathers bigger batches.
  */
@@ -33,6 +35,7 @@ import { overloadError } from './admission/load-shedder.ts'
 import type { WriteHealth } from './health/write-health.ts'
 import { isClosed, isOutage } from './failures/retry-policy.ts'
 import type { CommandLog } from './command-log/command-log.ts'
+import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { LockContention } from './failures/lock-contention.ts'
 import { homeProbeMs, Outage, refusalAfter } from './failures/outage.ts'
 import { callerId } from './outcome.ts'
@@ -51,6 +54,7 @@ export interface LoopDependencies {
   readonly backlog: Backlog
   readonly queries: Queries
   readonly queues: Queues
+  readonly followUps: FollowUps
   readonly watch: BatchObserver | null
   readonly writeHealth: WriteHealth
   readonly stalls: Stalls
@@ -79,6 +83,8 @@ export class Loop {
     this.#context = {
       definition,
       limits: definition.options,
+      commands: definition.commands,
+      followUps: dependencies.followUps,
       topics: new Set(Object.keys(definition.events?.topics ?? {})),
       home,
       backlog,
@@ -127,26 +133,29 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { backlog, writeHealth, queues, fail } = this.#dependencies
+    const { backlog, writeHealth, queues, followUps, fail } = this.#dependencies
     const running = new Lifetime()
     this.#heartbeats.repeatDuring(running)
     try {
       while (!this.#lifetime.isClosed) {
-        if (queues.log?.needsCommit !== true) await backlog.waitForWork()
+        if (!followUps.hasWork() && queues.log?.needsCommit !== true) await backlog.waitForWork()
         // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
         await new Promise(setImmediate)
         this.#shedLoad()
+        if (followUps.hasWork()) await this.#withFollowUps('read', () => followUps.admit())
         await this.#persistCommands()
         await this.#readBack()
         await this.#apply(backlog.takeBatch(), 'memory')
         await this.#applyParked()
         if (queues.log !== null) await this.#persistPositions(queues.log)
+        if (followUps.endIteration()) await this.#withFollowUps('begin', () => followUps.flush())
         this.#dependencies.stalls.workEnded()
         backlog.endIteration(writeHealth.failure !== null)
       }
       await this.#persistCommands()
       for (let rest = backlog.takeBatch(); rest.length > 0; rest = backlog.takeBatch()) await this.#apply(rest, 'memory')
       if (queues.log !== null) await this.#persistPositions(queues.log)
+      if (followUps.loaded.changing.size > 0) await this.#withFollowUps('begin', () => followUps.flush())
     } catch (error) {
       // The loop is stopping, so this error is not a failure. The unapplied commands keep their order. The next owner applies
       // them from home, or their senders resend them.
@@ -156,6 +165,11 @@ export class Loop {
       running.end()
       this.#dependencies.stalls.workEnded()
     }
+  }
+
+  #withFollowUps(phase: 'read' | 'begin', work: () => Promise<void>): Promise<void> {
+    this.#dependencies.stalls.workStarted(phase, 0)
+    return this.betweenBatches(work)
   }
 
   #shedLoad(): void {
@@ -199,13 +213,24 @@ export class Loop {
   }
 
   async #append(commands: readonly Command[]): ReturnType<Home['append']> {
-    const { home, watch } = this.#dependencies
+    const { followUps } = this.#dependencies
     const entries = commands.map(({ entry }) => entry)
-    if (home.shared || watch === null) return home.append(entries)
+    if (!entries.some(({ followUp }) => followUp !== undefined)) return this.#appendEntries(entries, undefined)
+    return this.betweenBatches(async () => {
+      const prepared = followUps.prepareAppend(entries)
+      const known = await this.#appendEntries(entries, prepared?.changes)
+      prepared?.committed(null)
+      return known
+    })
+  }
+
+  async #appendEntries(...args: Parameters<Home['append']>): ReturnType<Home['append']> {
+    const { home, watch } = this.#dependencies
+    if (home.shared || watch === null) return home.append(...args)
     // A hung disk blocks the thread. Write a heartbeat first, because the heartbeat is then the only way to see what the owner is
     // waiting for.
     watch.persistStarted?.()
-    return home.append(entries).finally(() => watch.batchEnded())
+    return home.append(...args).finally(() => watch.batchEnded())
   }
 
   async #readBack(): Promise<void> {
@@ -253,13 +278,16 @@ export class Loop {
     if (!log.needsCommit || this.#dependencies.backlog.admission.ready > 0) return
     this.#dependencies.stalls.workStarted('begin', 0)
     try {
-      await applyBatch(this.#context, {
-        ready: [],
-        keyBlocked: [],
-        toPostpone: [],
-        failed: [],
-        snapshots: new Map(),
-        beforeHandlers: () => undefined,
+      await this.betweenBatches(async () => {
+        const { followUps, committed } = await applyBatch(this.#context, {
+          ready: [],
+          keyBlocked: [],
+          toPostpone: [],
+          failed: [],
+          snapshots: new Map(),
+          beforeHandlers: () => undefined,
+        })
+        followUps?.committed(committed.visible)
       })
     } catch (error) {
       if (!isOutage(error)) throw error
@@ -309,14 +337,15 @@ export class Loop {
     backlog.callers.committing = []
     const replies = backlog.committed(result, ms)
     await dropped
+    // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in every
+    // database.
+    const fresh = visible?.then(() => queries.invalidate(result.invalidated)) ?? null
+    result.followUps?.committed(fresh)
     if (result.events > 0) queues.relay.wake()
     reportBatch(definition.name, result, ms)
     this.#sendReplies(replies)
-    if (visible === null) return
-    const revealed = visible.then(async () => {
-      // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in
-      // every database.
-      await queries.invalidate(result.invalidated)
+    if (fresh === null) return
+    const revealed = fresh.then(() => {
       for (const outcome of outcomesAwaitingVisibility(result)) backlog.callers.reveal(outcome)
     })
     detach(this.#lifetime.track(revealed))

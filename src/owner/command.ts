@@ -79,7 +79,7 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
   }
 
   get isDurable(): boolean {
-    return this.inHome || this.delivered
+    return this.inHome || this.delivered || this.entry.followUp !== undefined
   }
 
   keep(): void {

@@ -294,6 +294,7 @@ class World {
       blockedKeys: 0,
       events: 0,
       deadEvents: 0,
+      followUps: 0,
       oldestAcceptedAt: null,
       inFlight: 0,
     })

@@ -7,9 +7,14 @@ import { commandTopic } from '../command-log/contract.ts'
 import { Owner, type OwnerDependencies } from './owner.ts'
 import type { Queries } from './queries/query-service.ts'
 import { openQueues } from './command-queue/open.ts'
+import { type FollowUpDependencies, FollowUps } from './follow-ups/follow-ups.ts'
 import { Backlog } from './backlog/backlog.ts'
 
-export interface OpenOwnerOptions extends Omit<OwnerDependencies, 'home' | 'queries' | 'queues' | 'resendWindowMs'> {
+export interface OpenOwnerOptions
+  extends Omit<OwnerDependencies, 'home' | 'queries' | 'queues' | 'followUps' | 'resendWindowMs'>,
+    Pick<FollowUpDependencies, 'performRunner'> {
+  /** Receives `FollowUpInspection.idleUntil` of each new owner, with which a test of an app moves its clock. */
+  readonly onOpen?: ((idleUntil: () => number | null) => void) | undefined
   readonly openHome: OpenHome
   /** Called after home has been opened, so that the app's database files exist. */
   readonly openQueries: () => Promise<Queries>
@@ -91,12 +96,15 @@ export async function openOwner({
     const blocked = await home.blockedKeys()
     const isFirst = previousOwner === null && !hasOtherNodes
     const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, counts, blocked, tookOver: !isFirst })
+    const followUps = await FollowUps.open({ ...dependencies, home, backlog, ask: (message) => queries.run(message, undefined) })
     const queues = await openQueues(
       { definition, backlog, home, checkOwnership: dependencies.checkOwnership, watch: dependencies.watch?.queue },
       isFirst,
     )
     const resendWindowMs = isFirst ? 0 : unavailableMsMax
-    return new Owner({ ...dependencies, home, queries, queues, resendWindowMs }, backlog, counts)
+    const owner = new Owner({ ...dependencies, home, queries, queues, followUps, resendWindowMs }, backlog, counts)
+    dependencies.onOpen?.(() => owner.followUpInspection.idleUntil())
+    return owner
   } catch (error) {
     await home.close()
     throw error

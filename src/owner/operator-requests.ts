@@ -7,6 +7,8 @@ import { listBlockedKeys } from './backlog/blocked-keys.ts'
 import type { Loop } from './batch-loop.ts'
 import type { EventRelay } from './command-queue/event-relay.ts'
 import type { Redrives } from './backlog/redrives.ts'
+import type { FollowUps } from './follow-ups/follow-ups.ts'
+import type { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { HealthChecks } from './health/health-checks.ts'
 import type { Backlog } from './backlog/backlog.ts'
 
@@ -33,6 +35,8 @@ interface OperationsDependencies {
   readonly redrives: Redrives
   readonly relay: EventRelay
   readonly healthChecks: HealthChecks
+  readonly followUps: FollowUps
+  readonly inspection: FollowUpInspection
 }
 
 export function ownerOperations({
@@ -42,6 +46,8 @@ export function ownerOperations({
   redrives,
   relay,
   healthChecks,
+  followUps,
+  inspection,
 }: OperationsDependencies): Pick<Required<Operations>, OwnerOperationName> {
   const throwUnknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
@@ -56,11 +62,19 @@ export function ownerOperations({
     redriveMany: (deadLetters) => redrives.redrivePage(deadLetters),
     drop: (position) =>
       loop.betweenBatches(async () => {
+        const followUp = (await home.deadLetter(position))?.followUp
         const { key, blocked } = (await home.drop(position)) ?? throwUnknown(position)
         backlog.admission.deadLettersRemoved(1)
         if (blocked) backlog.unblockKey(key)
+        if (followUp !== undefined) followUps.deleted(followUp.number)
+        // Follow-ups may be waiting for the number of dead letters to fall below its limit.
+        backlog.wake()
       }),
     blockedKeys: async () => listBlockedKeys(backlog.blocked()),
+    followUps: (filter) => inspection.list(filter),
+    followUp: (ref) => inspection.show(ref),
+    cancelFollowUp: (ref) => inspection.cancel(ref),
+    allowPerform: () => inspection.allowPerform(),
     troubles: singleFlight(() => healthChecks.findings()),
     deadEvents: (options) => home.deadEvents(options),
     redriveEvent: async (position) => {

@@ -4,6 +4,7 @@ import type { Entry, OutcomeStatus, StoredOutcome } from '../home/contract.ts'
 import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
+import { digestOf } from '../std/hash.ts'
 
 /**
  * Returns the scoped id of a command, which is unique within home. The format is unambiguous because command names and
@@ -16,6 +17,14 @@ export function scopedId(command: string, tenant: string, id: string): string {
 /** Extracts the id that the caller supplied from a scoped id (`command/tenant/id`). */
 export function callerId(scoped: string): string {
   return scoped.slice(scoped.indexOf('/', scoped.indexOf('/') + 1) + 1)
+}
+
+/**
+ * Returns the prefix for the ids of a command's events and follow-ups. It leaves out the number in the scope of a
+ * follow-up's id, because a flow that runs again after a failover has lost its commits gets other numbers.
+ */
+export function derivedIdPrefix({ id, command, tenant, followUp }: Entry): string {
+  return digestOf(followUp === undefined ? id : scopedId(command, `${tenant} `, callerId(id)))
 }
 
 export function idReusedError({ id }: Pick<Entry, 'id'>): HeadraceError {

@@ -8,6 +8,7 @@
  *   ready ──> stopping ──> stopped
  *     └─────> failed        (the storage failed, or another owner took over)
  */
+import { publicNamesOf } from '../app/command.ts'
 import type { Definition } from '../app/definition.ts'
 import { identityRule } from '../app/identify-caller.ts'
 import { type Home, type HomeCounts, noCounts } from '../home/contract.ts'
@@ -44,6 +45,8 @@ import { CostHistory } from './costs/recent-command-costs.ts'
 import { ExhaustedLimits } from './health/exhausted-limits.ts'
 import { isFatal, isOutage } from './failures/retry-policy.ts'
 import type { Authenticator } from './authenticator.ts'
+import type { FollowUps } from './follow-ups/follow-ups.ts'
+import { FollowUpInspection } from './follow-ups/inspect.ts'
 import { WriteHealth } from './health/write-health.ts'
 import { IdStatus } from './backlog/id-status.ts'
 import { Loop } from './batch-loop.ts'
@@ -82,11 +85,12 @@ export interface OwnerDependencies {
   readonly home: Home
   readonly queries: Queries
   readonly queues: Queues
+  readonly followUps: FollowUps
   /** Reports the owner's activity to the supervisor that monitors this process. Null if the process is not monitored. */
   readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
   readonly authenticator: Authenticator
   readonly services: Partial<Services>
-  /** The clock that provides the acceptance time of commands. Tests of apps can replace it. Default: `Date.now`. */
+  /** The clock that provides the acceptance time of commands, and the due time of follow-ups. Tests of apps can replace it. Default: `Date.now`. */
   readonly now?: (() => number) | undefined
   /**
    * The time during which edges and other nodes may still reconnect and resend commands that they had sent to the
@@ -106,6 +110,7 @@ export class Owner implements Link {
   readonly operations: Required<Operations>
   readonly identity: IdentityRule | null
   readonly stalls: Stalls
+  readonly followUpInspection: FollowUpInspection
   readonly tenants = new TenantCounts()
   readonly #dependencies: OwnerDependencies
   readonly #home: Home
@@ -133,14 +138,14 @@ export class Owner implements Link {
 
   /** `counts` are the numbers of waiting commands, outcomes and other records in home before this owner accepted any command. */
   constructor(dependencies: OwnerDependencies, backlog: Backlog, counts: HomeCounts) {
-    const { definition, home, services } = dependencies
+    const { definition, home, services, followUps } = dependencies
     this.#dependencies = dependencies
     this.identity = identityRule(definition)
     this.#home = home
     this.#backlog = backlog
     this.#lastCounts = counts
     this.#writeHealth = new WriteHealth(home, this.#lifetime, definition.commands)
-    this.#exhaustedLimits = new ExhaustedLimits(definition.options, backlog.admission, [...definition.commands.keys()])
+    this.#exhaustedLimits = new ExhaustedLimits(definition.options, backlog.admission, publicNamesOf(definition.commands))
     this.#rateLimiter = new RateLimiter(definition.rates, definition.commands)
     this.stalls = new Stalls(definition.options.retryMaxMs)
     const costHistory = new CostHistory(definition.name)
@@ -154,6 +159,7 @@ export class Owner implements Link {
       drainBulkQueues: () => this.#drainBulkQueues(),
       fail: (error) => this.#fail(error),
     })
+    this.followUpInspection = new FollowUpInspection({ followUps, home, backlog, loop: this.#loop })
     this.#validationQueue = new ValidationQueue({
       inFlightMax: definition.options.inFlightMax,
       admit: (checked, message, caller) => this.#admit(checked, message, caller),
@@ -192,6 +198,7 @@ export class Owner implements Link {
       stalls,
       tenants,
       capacity: capacityMonitor,
+      followUps: this.followUpInspection,
       writeHealth: this.#writeHealth,
       relay: dependencies.queues.relay,
       log: dependencies.queues.log,
@@ -207,7 +214,9 @@ export class Owner implements Link {
         home,
         backlog,
         loop: this.#loop,
-        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop),
+        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop, followUps),
+        followUps,
+        inspection: this.followUpInspection,
         relay: dependencies.queues.relay,
         healthChecks,
       }),
@@ -215,6 +224,7 @@ export class Owner implements Link {
     // Use separate timers, because the health probe and the expiry of outcomes wait for home and must not delay the other periodic tasks.
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
+    this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.followUpInspection.refreshMetrics()))
     this.#lifetime.every(tickMs, 'idle', () => {
       tenants.tick()
       capacityMonitor.tick()
@@ -353,6 +363,7 @@ export class Owner implements Link {
       ? {
           ...ownerHealthMetrics(this.stalls, this.tenants, unparkedMs),
           limits: this.#capacityMonitor.healthMetrics,
+          followUps: this.followUpInspection.metrics,
           ...(log && { log: log.healthMetrics }),
         }
       : null
@@ -369,11 +380,13 @@ export class Owner implements Link {
 
   async #stop(successor: string | undefined): Promise<void> {
     if (this.#state === 'ready') this.#state = 'stopping'
-    const { definition, queues, queries } = this.#dependencies
+    const { definition, queues, queries, followUps } = this.#dependencies
     const { stopTimeoutMs } = definition.options
     const startedAt = performance.now()
     queues.stop()
-    await this.#loop.stop(stopTimeoutMs)
+    const performing = followUps.stop(false)
+    if (followUps.performs.isRunning) await performing
+    await this.#loop.stop(stopTimeoutMs - (performance.now() - startedAt))
     this.#close(stoppingError())
     await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
     // Keep the query service open if this node becomes a standby, because a standby still serves queries.
@@ -461,6 +474,7 @@ export class Owner implements Link {
     // Stop reading commands from the queues and from home. Any commands that were read now would still be applied, but no caller
     // would receive their outcomes.
     queues.stop()
+    detach(this.#dependencies.followUps.stop(true))
     detach(this.#loop.stop(definition.options.stopTimeoutMs))
   }
 }
@@ -475,7 +489,7 @@ export function describeOwnedApp(
   const { dataDir: _data, nodeName: _node, linkHost: _host, ...limits } = definition.options
   return {
     name: definition.name,
-    commands: [...definition.commands.keys()],
+    commands: publicNamesOf(definition.commands),
     queries: [...definition.queries.keys()],
     identity: identityRule(definition),
     limits,

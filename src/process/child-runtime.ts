@@ -37,9 +37,7 @@ export interface RunningChild extends Listening {
  * Runs this process as a supervised child. Calls `start` on the parent's 'start' message, and stops the object that
  * `start` returned on the parent's 'stop' message.
  */
-export function runAsChild<Config extends { readonly paths: NodePaths }>(
-  start: (config: Config, parent: ParentChannel) => Promise<RunningChild>,
-): void {
+export function runAsChild<Config extends object>(start: (config: Config, parent: ParentChannel) => Promise<RunningChild>): void {
   showCrashes()
   const { ppid } = process
   // Ignore termination signals. Ctrl-C reaches all processes of the node, but only the parent decides when a child stops.
@@ -61,7 +59,9 @@ export function runAsChild<Config extends { readonly paths: NodePaths }>(
       // The parent may send the 'start' message twice. Ignore the duplicate.
       if (started !== undefined) return
       process.once('disconnect', () => {
-        rmSync(message.config.paths.folder, { recursive: true, force: true })
+        // A child that knows the node's folder was started by the node's first process, which can no longer delete that folder.
+        const { paths } = message.config as { readonly paths?: NodePaths }
+        if (paths !== undefined) rmSync(paths.folder, { recursive: true, force: true })
         process.exit(1)
       })
       // Before any app code runs, start the thread that kills this process when its parent has exited. Pass it the parent's pid,
@@ -71,7 +71,8 @@ export function runAsChild<Config extends { readonly paths: NodePaths }>(
       started.then(({ url, operationsUrl }) => sendToParent({ kind: 'ready', listening: { url, operationsUrl } }), reportFailure)
       return
     }
-    started?.then((running) => running.stop(message.failing === true)).then(() => process.exit(0), reportFailure)
+    if (message.kind === 'stop')
+      started?.then((running) => running.stop(message.failing === true)).then(() => process.exit(0), reportFailure)
   })
   sendToParent({ kind: 'here' })
 }

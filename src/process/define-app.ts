@@ -3,15 +3,15 @@
  * the current process, and queries use separate database connections.
  */
 import { randomUUID } from 'node:crypto'
-import type { Command } from '../app/command.ts'
-import type { App, DeadLetterBox, Enqueued, Outcome, StartOptions, SubmitOptions } from '../app/contract.ts'
+import { type AnyCommand, type Command, isInternal } from '../app/command.ts'
+import type { App, DeadLetterBox, Enqueued, FollowUpBox, Outcome, StartOptions, SubmitOptions } from '../app/contract.ts'
 import { type Definition, commandSourceOf } from '../app/definition.ts'
 import { serializeCaller, identifyCaller, type IdentifyOptions, identityRule } from '../app/identify-caller.ts'
 import { serializeInput } from '../app/input-json.ts'
 import type { Query } from '../app/query.ts'
 import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
 import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/process/app.ts'
-import { noCounts, type OpenHome, type Readers } from '../home/contract.ts'
+import { noCounts, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open-query-readers.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
 import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
@@ -20,7 +20,7 @@ import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/abortable-wait.ts'
 import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
-import { openApp, type RunningApp } from '../cluster/open-app.ts'
+import { openApp, type OpenAppOptions, type RunningApp } from '../cluster/open-app.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { warnDeprecated } from '../std/options/deprecation.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -38,11 +38,7 @@ interface Running {
 }
 
 /** The dependencies that a test of an app can replace. */
-export interface AppDependencies {
-  readonly now?: (() => number) | undefined
-  /** Wraps the function that opens home, so that a test can modify or replace the opened home. */
-  readonly wrapOpenHome?: (open: OpenHome) => OpenHome
-}
+export type AppDependencies = Pick<OpenAppOptions, 'now' | 'wrapOpenHome' | 'performRunner' | 'onOpen'>
 
 export class HeadraceApp implements App {
   readonly kind = 'headrace-app'
@@ -50,6 +46,7 @@ export class HeadraceApp implements App {
   readonly isBundled = isBundled
   readonly definition: Definition
   readonly deadLetters: DeadLetterBox
+  readonly followUps: FollowUpBox
   readonly link: Link
   readonly gateway: Gateway
   #dataDir: string
@@ -78,6 +75,16 @@ export class HeadraceApp implements App {
       redrive: async (position) => owner().operations.redrive(position),
       drop: async (position) => owner().operations.drop(position),
       blockedKeys: async () => (await owner().operations.blockedKeys()).map((key) => inPartition(key, definition)),
+    }
+    this.followUps = {
+      list: async (options = {}) => {
+        checkNames('followUps.list()', options, ['after', 'limit', 'command'])
+        const { after = 0, limit = 100, command } = options
+        return link.operations.followUps({ after, limit, command })
+      },
+      get: link.operations.followUp,
+      cancel: link.operations.cancelFollowUp,
+      allowPerform: link.operations.allowPerform,
     }
   }
 
@@ -127,7 +134,6 @@ export class HeadraceApp implements App {
     const dataDir = dataDirOption ?? this.definition.options.dataDir
     const definition = queue === undefined ? this.definition : { ...this.definition, ...commandSourceOf(queue) }
     const { databases, options } = definition
-    const { now, wrapOpenHome } = this.#dependencies
     this.#dataDir = dataDir
     keepDataPrivate({ ...definition, dataDir }, dataDirOption === undefined && options.isDataDirDefault)
     let readers: Readers | null = null
@@ -135,8 +141,7 @@ export class HeadraceApp implements App {
       const owner = await openApp({
         definition,
         dataDir,
-        wrapOpenHome,
-        now,
+        ...this.#dependencies,
         nodeIdentity: newNodeIdentity(),
         version,
         leaveQueue: queue === 'none',
@@ -282,6 +287,9 @@ function checkCall(method: string, kind: 'command' | 'query', called: { readonly
     const received = typeof called === 'string' ? 'its name' : called === null ? 'null' : `a value of type ${typeof called}`
     throw new HeadraceError(`${kind}-unknown`, `${method} takes the ${kind} that ${kind}('…', { … }) returned, not ${received}.`)
   }
+  const command = called as AnyCommand
+  if (command.kind === 'command' && isInternal(command))
+    throw new HeadraceError('command-unknown', `${method} cannot send '${called.name}', which is internal. Send it with followUp().`)
   checkNames(method, options, callNames[kind])
 }
 

@@ -22,6 +22,7 @@ import { runAsChild, handleUnhandledRejections } from './child-runtime.ts'
 import { OwnerActivity, type PreviousMessageRefs, previousOwnerMessages } from './owner-heartbeats.ts'
 import { version } from './package-info.ts'
 import type { NodePaths, ReaderRole } from './paths.ts'
+import { Performers } from './performers.ts'
 import { ReaderLink } from './reader-link.ts'
 
 export interface OwnerConfig extends LaunchConfig {
@@ -70,6 +71,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     links,
     previousOwner,
     watch,
+    performRunner: new Performers(definition, { file: config.file, dataDir, limits: config.limits ?? {} }).run,
     openLoader: async () => readers.reader,
     identify: (headers) => readers.authenticator.identify(headers, definition.options.queryTimeoutMs),
     services: {

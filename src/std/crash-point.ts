@@ -95,7 +95,13 @@ export const sagaCrashPointNames = [
 
 export type SagaCrashPointName = (typeof sagaCrashPointNames)[number]
 
+/** The crash points around a call of `perform`: after its start has committed, after the call, and after its result has committed. */
+export const performCrashPointNames = ['perform.before-call', 'perform.after-call', 'perform.after-result'] as const
+
+export type PerformCrashPointName = (typeof performCrashPointNames)[number]
+
 type AnyCrashPointName =
+  | PerformCrashPointName
   | CrashPointName
   | TransactionCrashPointName
   | SagaCrashPointName

@@ -5,6 +5,7 @@
 import { type Channel, channel } from 'node:diagnostics_channel'
 import type { Entry, StoredOutcome } from '../home/contract.ts'
 import type { Caller, CommandMessage } from '../link/contract.ts'
+import type { PerformCall } from '../link/perform-contract.ts'
 import type { GroupCounts } from '../queue/contract.ts'
 
 export interface DiagnosticEvents {
@@ -70,6 +71,20 @@ export interface DiagnosticEvents {
     readonly position: number
     readonly code: string
     readonly message: string
+  }
+  /**
+   * `perform` is about to be called in this process. A tracing subscriber may replace `run` with a wrapper, which must
+   * call the original once and pass on its result.
+   */
+  'headrace:perform-call': { readonly call: PerformCall; run: () => Promise<unknown> }
+  /** The owner has learned how a call of `perform` ended. `failure` is null if the call succeeded. */
+  'headrace:perform': {
+    readonly app: string
+    readonly command: string
+    readonly id: string
+    readonly attempt: number
+    readonly ms: number
+    readonly failure: { readonly code: string; readonly message: string } | null
   }
   /** Waiting commands were persisted in home. */
   'headrace:append': { readonly app: string; readonly commands: number; readonly ms: number }

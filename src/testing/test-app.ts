@@ -3,16 +3,20 @@
  * the app stops. Any number of test apps can be created from one app definition.
  */
 import { join } from 'node:path'
+import type { Command, InternalCommand } from '../app/command.ts'
 import type { App, Outcome } from '../app/contract.ts'
 import type { Definition } from '../app/definition.ts'
+import type { Perform } from '../app/perform.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import type { BatchRecord } from '../home/contract.ts'
+import { callPerform } from '../owner/follow-ups/perform-call.ts'
 import { HeadraceApp } from '../process/define-app.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { withCommitListener } from './commit-listener.ts'
+import { TestClock } from './test-clock.ts'
 import { TestDatabases } from './databases/test-databases.ts'
 
 /** An event that a command has emitted. */
@@ -24,7 +28,10 @@ export interface TestEvent {
 }
 
 export interface TestAppOptions {
-  /** The clock that supplies each command's `acceptedAt`, in milliseconds since 1970. Default: the system clock. */
+  /**
+   * The clock for each command's `acceptedAt`, for follow-ups and for schedules, in milliseconds since 1970. `advance`
+   * adds to it. Default: the system clock.
+   */
   readonly now?: (() => number) | undefined
   /**
    * The URL of a server for each engine that the app uses. The test app creates a scratch database on that server for
@@ -54,6 +61,17 @@ export interface TestApp extends App {
    * separate transaction. Throws 'stopping' after `stop()`.
    */
   database(handle: DatabaseHandle): Database
+  /**
+   * Moves the app's clock forward by `ms` milliseconds. The clock stops at each time at which a follow-up, a retry of
+   * `perform` or a schedule is due, until that work and everything that it sends without a delay has finished. So
+   * `advance(0)` waits for the follow-ups that are due now. Throws 'option-invalid' or 'stopping'.
+   */
+  advance(ms: number): Promise<void>
+  /** Replaces the `perform` of a command in this test app, so that the test calls no outside service. Throws 'app-invalid'. */
+  replacePerform<Name extends string, Input, Output, Result, Code extends string, Performed>(
+    command: Command<Name, Input, Output, Result, Code> & InternalCommand<Performed>,
+    perform: NoInfer<Perform<Output, Performed>>,
+  ): void
   /** Stops the app, and deletes all of its data. */
   stop(): Promise<void>
 }
@@ -86,6 +104,8 @@ class RunningTestApp extends HeadraceApp implements TestApp {
   readonly outcomes: Outcome[]
   readonly events: TestEvent[]
   readonly #databases: TestDatabases
+  readonly #clock: TestClock
+  readonly #performs: Map<string, Perform<never, unknown, never>>
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The app of this test is stopped, and its databases are gone.'))
 
   constructor(definition: Definition, databases: TestDatabases, now: TestAppOptions['now']) {
@@ -95,7 +115,16 @@ class RunningTestApp extends HeadraceApp implements TestApp {
       for (const { topic, key, headers, body } of record.events)
         events.push({ topic, key, message: JSON.parse(body), headers: JSON.parse(headers) as TestEvent['headers'] })
     }
-    super(definition, { now, wrapOpenHome: (open) => withCommitListener(open, onCommit) })
+    const clock = new TestClock(now ?? Date.now)
+    const performs = new Map<string, Perform<never, unknown, never>>()
+    super(definition, {
+      now: clock.now,
+      wrapOpenHome: (open) => withCommitListener(open, onCommit),
+      performRunner: (call, host) => callPerform(definition, call, host, performs.get(call.command)),
+      onOpen: (idleUntil) => clock.follow(idleUntil),
+    })
+    this.#clock = clock
+    this.#performs = performs
     this.outcomes = outcomes
     this.events = events
     this.#databases = databases
@@ -106,6 +135,16 @@ class RunningTestApp extends HeadraceApp implements TestApp {
     const found = this.#databases.byName.get(name)
     if (found === undefined) throw new HeadraceError('app-invalid', `The app '${this.name}' has no database '${name}'.`)
     return found.open(this.#lifetime)
+  }
+
+  advance(ms: number): Promise<void> {
+    return this.#clock.advance(ms)
+  }
+
+  replacePerform(command: { readonly name: string }, perform: Perform<never, unknown, never>): void {
+    if (this.definition.commands.get(command?.name)?.perform === undefined || typeof perform !== 'function')
+      throw new HeadraceError('app-invalid', `replacePerform() takes a command of the app '${this.name}' that has perform, and a function.`)
+    this.#performs.set(command.name, perform)
   }
 
   override stop(): Promise<void> {

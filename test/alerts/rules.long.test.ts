@@ -221,6 +221,13 @@ const stories: readonly Story[] = [
     during: () => all({}, { 'headrace_queue_unread_messages{topic="APP.commands",group="default"}': 7 }),
   },
   {
+    name: 'paused',
+    rings: 'HeadracePerformPaused',
+    during: overTakeOver(() => ({ headrace_perform_paused: 1, headrace_follow_up_late_seconds: 900 })),
+  },
+  { name: 'late', rings: 'HeadraceFollowUpsLate', during: overTakeOver(() => ({ headrace_follow_up_late_seconds: 61 })) },
+  { name: 'late-for-a-moment', rings: null, during: (seconds) => all({}, { headrace_follow_up_late_seconds: seconds < 15 ? 900 : 59 }) },
+  {
     name: 'in-doubt',
     rings: 'HeadraceTransactionsInDoubt',
     during: (seconds) => all({}, { headrace_oldest_doubt_age_seconds: 60 + seconds }),
@@ -318,6 +325,7 @@ describe.skipIf(missing !== null)(`the alert rules${skipSuffix(missing)}`, () =>
     expect(alerts.map(({ alert }) => alert).filter((alert) => !stories.some(({ rings }) => rings === alert))).toEqual([
       'HeadraceEventsWait',
       'HeadraceLimitNear',
+      'HeadracePerformFails',
     ])
   })
 
@@ -415,6 +423,31 @@ describe.skipIf(missing !== null)(`the alert rules${skipSuffix(missing)}`, () =>
         series('headrace_limit_near', ',limit="eventsMax"', '1 0+0x89'),
       ],
       promql_expr_test: [firing('90s', true), firing('34m', true), firing('40m', false)],
+    })
+
+    expect(failures).toBe('')
+  })
+
+  test('fire for a command whose calls of perform all fail, but not while some calls succeed', () => {
+    const series = (name: string, labels: string, values: string) => ({ series: `${name}{job="apps",instance="a"${labels}}`, values })
+    const calls = (command: string, outcome: string, values: string) =>
+      series('headrace_perform_calls_total', `,command="${command}",outcome="${outcome}"`, values)
+    const failures = played({
+      input_series: [
+        series('headrace_info', ',app_name="shop"', '1+0x24'),
+        ...['headrace_owner', 'headrace_has_owner'].map((name) => series(name, '', '1+0x24')),
+        calls('charge', 'ok', '50+0x24'),
+        calls('charge', 'perform-failed', '1+1x24'),
+        calls('mail', 'ok', '1+1x24'),
+        calls('mail', 'handler-timeout', '1+1x24'),
+      ],
+      promql_expr_test: [
+        {
+          expr: 'sum by (alertname, command) (ALERTS{alertstate="firing"})',
+          eval_time: '345s',
+          exp_samples: [{ labels: '{alertname="HeadracePerformFails",command="charge"}', value: 1 }],
+        },
+      ],
     })
 
     expect(failures).toBe('')

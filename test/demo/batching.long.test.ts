@@ -13,7 +13,7 @@ type Call = readonly [command: string, input: object, user?: string]
 
 const users = Array.from({ length: 12 }, (_, n) => `user${n}`)
 
-/** For each app, a function that generates one call of each command with random input. `item` is the SKU, post, chat room or match. */
+/** For each app, a function that generates one call of each command with random input. `item` is the SKU, post, chat room, match or event. */
 const workloads: Record<string, (random: Random, item: string, user: string) => readonly Call[]> = {
   'examples/flash-sale': (random, sku, buyer) => [
     ['stock.put', { sku, price: random.between(1, 9), remaining: random.int(6) }],
@@ -38,6 +38,12 @@ const workloads: Record<string, (random: Random, item: string, user: string) => 
     ['match.start', { match, red: users.slice(0, 5), blue: users.slice(5, 10) }, 'matchmaker'],
     ['match.report', { match, winner: user === 'user9' ? 'blue' : 'red' }, user],
   ],
+  'examples/tickets': (random, event, user) => [
+    ['event.create', { event, seats: 6, cents: 100 }, 'organizer'],
+    ['ticket.hold', { event }, user],
+    ['ticket.pay', { event, card: random.pick(['visa', 'declined']) }, user],
+    ...(user === 'user9' && random.int(4) === 0 ? [['event.cancel', { event }, 'organizer'] as const] : []),
+  ],
   'templates/sqlite': (random, sku, buyer) => [
     ['stock.add', { sku, units: random.between(1, 3) }],
     ['order.buy', { sku, buyer, units: random.between(1, 5) }],
@@ -59,6 +65,9 @@ it.each(Object.entries(workloads))('every command of %s is batched', async (fold
   const app = await createTestApp(example.default)
   onTestFinished(() => app.stop())
   const { commands } = app.definition
+  for (const command of commands.values())
+    if (command.perform !== undefined)
+      app.replacePerform(command as never, ({ id, input }) => ({ charge: (input as { card?: string }).card === 'declined' ? null : id }))
 
   const random = createRandom(1)
   for (let round = 0; round < 10; round++) {
@@ -69,6 +78,7 @@ it.each(Object.entries(workloads))('every command of %s is batched', async (fold
         app.submit(commands.get(name) as never, input, { caller: id === undefined ? undefined : { id, role: id } }),
       ),
     )
+    await app.advance(400_000)
   }
 
   expect(fellBack.mock.calls.map(([{ entry }, fallback]) => ({ command: entry.command, ...fallback }))).toEqual([])

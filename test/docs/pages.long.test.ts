@@ -25,6 +25,7 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/engines/etcd.md': { ETCD_URL: 'etcd', STOCK_URL: 'postgres', WALLET_URL: 'mariadb' },
   'docs/start/commands.md': {},
   'docs/start/tables.md': {},
+  'docs/concepts/follow-ups.md': {},
   'docs/concepts/overload.md': {},
   'docs/start/databases.md': {},
   'docs/start/testing.md': { TEST_POSTGRES_URL: 'postgres' },

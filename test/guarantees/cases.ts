@@ -317,6 +317,30 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
       needs: ['postgres'],
     },
   ],
+  'The node is killed while timers are due, or before, during or after a call of `perform`.': [
+    {
+      file: 'test/follow-ups/crash-points.long.test.ts',
+      name: 'run is applied once, and the service sees one id, when the process is killed > at perform.after-call, on one SQLite file',
+    },
+  ],
+  'A command cancels a follow-up just as it becomes due.': [
+    {
+      file: 'src/owner/follow-ups/follow-ups.test.ts',
+      name: 'home: sqlite > a cancel in the same batch as the due time wins if it runs first',
+    },
+  ],
+  'A call of `perform` hangs, terminates its process, or exhausts the memory.': [
+    {
+      file: 'test/follow-ups/performer.long.test.ts',
+      name: "under headrace start > a faulty perform becomes a dead letter, and harms no command and no other call: 'loop'",
+    },
+  ],
+  'A backup is started on another machine.': [
+    {
+      file: 'test/home/restored-copies.long.test.ts',
+      name: 'a home in a SQLite file > calls no perform after a backup is restored or started, until an operator allows it',
+    },
+  ],
   'A second node starts on the same files.': [
     {
       file: 'test/crash/takeover.long.test.ts',

@@ -1,8 +1,8 @@
 /** Finds the child processes of a node, for tests that kill them. */
 import { readFileSync } from 'node:fs'
 
-/** The role of a child process. 'reader' includes the authenticator, which runs the same program. */
-export type Part = 'owner' | 'reader' | 'edge'
+/** The role of a child process. 'reader' includes the authenticator, which runs the same program. A performer is a child of the owner. */
+export type Part = 'owner' | 'reader' | 'edge' | 'performer'
 
 /** Returns the ids of the node's child processes that have the given role. */
 export function partsOf(node: number, part: Part): number[] {

@@ -2,7 +2,7 @@
  * The simulated app, which increments counters like test/cluster/app.mjs. Its `step` table has no primary key, so that
  * a command that is applied twice shows up as a duplicate row.
  */
-import { accept, type App, command, defineApp, query, type ReadDatabase, table } from 'headrace'
+import { accept, type AnyCommand, type App, command, defineApp, query, type ReadDatabase, type Schedule, table } from 'headrace'
 import { z } from 'zod'
 import { databasesOf, type Layout } from './databases.ts'
 import type { AppTable } from './postgres/contract.ts'
@@ -11,6 +11,7 @@ import { emitOptions, type Queues } from './queue/queues.ts'
 export const schema = {
   counter: { key: 'name', columns: { name: 'text', n: 'int' } },
   step: { key: null, columns: { id: 'text', name: 'text', n: 'int', position: 'int' } },
+  effect: { key: null, columns: { run: 'int' } },
 } as const satisfies Record<string, AppTable>
 
 const input = z.object({ name: z.string(), fails: z.number().optional() })
@@ -32,15 +33,21 @@ export const tallyKey = 'tally'
 export const failures = { byCommand: new Map<string, number>(), max: Number.POSITIVE_INFINITY }
 
 /** Throws during the first `fails` attempts of the command with this id. */
-function failFirstAttempts(id: string, fails: number): void {
+export function failFirstAttempts(id: string, fails: number): void {
   const failed = failures.byCommand.get(id) ?? 0
   if (failed >= Math.min(fails, failures.max)) return
   failures.byCommand.set(id, failed + 1)
   throw new Error('not yet')
 }
 
+/** Returns further commands and schedules for the app. `steps` is the database that has the tables `step` and `effect`. */
+export type AppExtension = (steps: ReturnType<typeof databasesOf>['steps']) => {
+  readonly commands: readonly AnyCommand[]
+  readonly schedules: Readonly<Record<string, Schedule>>
+}
+
 /** Creates the simulated app. Each higher `version` has one more command, so that a node with the newer version should become the owner. */
-export function makeApp(layout: Layout, nodeName: string, version: number, queues: Queues = {}): App {
+export function makeApp(layout: Layout, nodeName: string, version: number, queues: Queues = {}, extend?: AppExtension): App {
   const { counters, steps, home } = databasesOf(layout)
   const add = command('counter.add', {
     input,
@@ -141,11 +148,13 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
   const versionCommands = Array.from({ length: version }, (_, n) =>
     command(`counter.version${n + 1}`, { input: nameInput, key: ({ name }) => name, run: async () => accept(n) }),
   )
+  const { commands = [], schedules = {} } = extend?.(steps) ?? {}
   return defineApp({
     name: 'counters',
     nodeName,
     ...(home === undefined ? {} : { home }),
-    commands: [add, raise, bump, tally, ...versionCommands],
+    commands: [add, raise, bump, tally, ...versionCommands, ...commands],
+    schedules,
     queries: [count, now, total],
     ...queues,
   })

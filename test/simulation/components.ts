@@ -6,13 +6,15 @@ export const components = {
   queue: 'commands come through a queue',
   events: 'commands emit events, and programs consume them',
   sagas: 'coordinators of sagas, and their services',
+  'follow-ups': 'commands send commands, call a service, and run on a schedule',
 } as const
 
 export type ComponentName = keyof typeof components
 
 /** Chooses the components of a simulation run at random. Most runs get no component, because each component makes the run slower. */
 export function chooseComponents(world: World): readonly ComponentName[] {
+  const followUps: ComponentName[] = world.fork('follow-ups').chance(0.35) ? ['follow-ups'] : []
   const random = world.fork('beside')
-  if (random.chance(0.6)) return []
-  return random.pick<readonly ComponentName[]>([['queue'], ['events'], ['queue', 'events'], ['sagas'], ['sagas']])
+  if (random.chance(0.6)) return followUps
+  return [...followUps, ...random.pick<readonly ComponentName[]>([['queue'], ['events'], ['queue', 'events'], ['sagas'], ['sagas']])]
 }

@@ -22,7 +22,8 @@ export const isShared = (layout: Layout): boolean => layout === 'one-server'
 const fileSchemas = {
   counters: 'create table if not exists counter (name text primary key not null, n integer not null)',
   steps: `create table if not exists step
-    (place integer primary key not null, id text not null, name text not null, n integer not null, position integer not null)`,
+    (place integer primary key not null, id text not null, name text not null, n integer not null, position integer not null);
+    create table if not exists effect (place integer primary key not null, run integer not null)`,
 }
 
 export function databasesOf(layout: Layout) {

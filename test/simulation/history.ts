@@ -9,6 +9,7 @@ import { injectLastingFaults } from './faults/lasting.ts'
 import { faults, injectFaults } from './faults/inject.ts'
 import type { Rows, SimulationContext } from './faults/fault.ts'
 import { Disk } from './files/disk.ts'
+import { FollowUps } from './follow-ups/follow-ups.ts'
 import { send } from './http.ts'
 import { describeLoss } from './failover-loss.ts'
 import { Network } from './net/network.ts'
@@ -18,6 +19,7 @@ import './postgres/app-statements.ts'
 import './postgres/branch-statements.ts'
 import './postgres/catalog-statements.ts'
 import './postgres/event-statements.ts'
+import './postgres/follow-up-statements.ts'
 import './postgres/home-statements.ts'
 import './postgres/outcome-statements.ts'
 import './postgres/key-statements.ts'
@@ -89,12 +91,16 @@ export async function history({
   const layout = world.fork('databases').pick(databases)
   const shared = isShared(layout)
   const [home, other] = [new Postgres('home', schema), new Postgres('other', schema)]
-  if (shared) {
-    home.onCommit = rules.committed
-    home.onLostCommits = (commits) => rules.lost(describeLoss(home, commits))
-  }
   const nodesCount = shared ? 2 + (world.seed % 2) : 1
   const enabled = new Set(components ?? chooseComponents(world))
+  const followUps = enabled.has('follow-ups') ? new FollowUps(() => context) : null
+  if (shared) {
+    home.onCommit = rules.committed
+    home.onLostCommits = (commits) => {
+      rules.lost(describeLoss(home, commits))
+      followUps?.lost(commits)
+    }
+  }
   const queueUsage = { commands: enabled.has('queue'), events: enabled.has('events') }
   const queue = queueUsage.commands || queueUsage.events ? new QueueComponent(world, outside, rules, queueUsage) : null
   // Runs with a queue get no long-lasting faults, because a queue stays leased to its previous consumer for several more seconds.
@@ -104,11 +110,12 @@ export async function history({
   // retry, whichever node is the owner.
   failures.max = hasLastingFaults ? 0 : Number.POSITIVE_INFINITY
   const sagas = enabled.has('sagas') ? new Sagas(world, outside) : null
-  const make: MakeApp = (name, version) => makeApp(layout, name, version, queue?.queues())
+  const make: MakeApp = (name, version) => makeApp(layout, name, version, queue?.queues(), followUps?.extension)
   const nodes = Array.from({ length: nodesCount }, (_, n) => new Node(world, outside, n + 1, make, shared ? null : new Disk(outside)))
+  if (followUps !== null) for (const node of nodes) node.now = followUps.now
   const callers = Array.from(
     { length: callersCount },
-    (_, n) => new Caller({ world, nodes, rules, mix: [...mix, ...(queue?.actions ?? [])] }, n + 1),
+    (_, n) => new Caller({ world, nodes, rules, mix: [...mix, ...(queue?.actions ?? []), ...(followUps?.actions ?? [])] }, n + 1),
   )
   const wakeCallers = (): void => {
     for (const caller of callers) caller.wakeSoon()
@@ -119,9 +126,9 @@ export async function history({
     if (location === 'file') return nodes[0]?.disk?.rows(name, table) ?? []
     return [...(location === 'home' ? home : other).table(table).values()]
   }
-  const backlog = (): Rows => {
+  const homeRows = (table: string): Rows => {
     const file = layouts[layout].counters === 'file' ? 'counters' : 'home'
-    return nodes[0]?.disk?.rows(file, 'headrace_command') ?? [...home.table('headrace_command').values()]
+    return nodes[0]?.disk?.rows(file, table) ?? [...home.table(table).values()]
   }
   const context: SimulationContext = {
     world,
@@ -129,7 +136,7 @@ export async function history({
     home,
     servers,
     rowsOf,
-    backlog,
+    homeRows,
     components: [queue, sagas].filter((each) => each !== null),
     outside,
     callers,
@@ -140,11 +147,12 @@ export async function history({
   for (const [n, node] of nodes.entries()) world.schedule(n * 300 * world.random.next(), outside, () => node.start())
   for (const caller of callers) world.schedule(1_500, caller.process, () => void caller.run())
   world.schedule(3_000, outside, () => {
+    followUps?.start()
     const faultPhase = hasLastingFaults
       ? injectLastingFaults(context, seconds * 1_000)
       : injectFaults(context, names ?? Object.keys(faults), seconds * 1_000)
     faultPhase
-      .then(() => verifyRecovery(context, { queue, sagas }, callers, rules))
+      .then(() => verifyRecovery(context, { queue, sagas, followUps }, callers, rules))
       .catch((error: unknown) => world.reportViolation('no-surprise', errorText(error)))
       .finally(() => {
         world.isFinished = true
@@ -160,8 +168,12 @@ export async function history({
 
 /** Runs after the faults have stopped. Checks that every caller gets a response, and that all nodes return the same values. */
 async function verifyRecovery(
-  { world, nodes, servers, rowsOf, backlog, outside }: SimulationContext,
-  { queue, sagas }: { readonly queue: QueueComponent | null; readonly sagas: Sagas | null },
+  { world, nodes, servers, rowsOf, homeRows, outside }: SimulationContext,
+  {
+    queue,
+    sagas,
+    followUps,
+  }: { readonly queue: QueueComponent | null; readonly sagas: Sagas | null; readonly followUps: FollowUps | null },
   callers: readonly Caller[],
   rules: Required<Rule>,
 ): Promise<void> {
@@ -178,16 +190,17 @@ async function verifyRecovery(
   for (const { name, waitsFor } of callers) if (waitsFor !== null) rules.waited(`${name} waits for ${waitsFor}`, recoveryMsMax)
 
   // Commands may still be waiting in home, because a caller may have stopped waiting for a command that was reported as pending.
-  const hasPendingWork = (): boolean => backlog().length > 0 || servers.some(({ prepared }) => prepared.size > 0)
+  const hasPendingWork = (): boolean => homeRows('headrace_command').length > 0 || servers.some(({ prepared }) => prepared.size > 0)
   for (const since = world.now; hasPendingWork() && world.now - since < drainMsMax; ) await world.sleep(100)
   await sagas?.end(recoveryMsMax)
   await queue?.waitForEvents(() => rowsOf('steps', 'step').length, recoveryMsMax)
+  const trace = (await followUps?.end(recoveryMsMax)) ?? null
   for (const { name, prepared } of servers)
     for (const branch of prepared.keys()) rules.waited(`${name} for the end of ${branch}`, drainMsMax)
 
   const counters = new Map(rowsOf('counters', 'counter').map((row) => [String(row['name']), Number(row['n'])]))
   const steps = rowsOf('steps', 'step').map((row) => ({ id: String(row['id']), key: String(row['name']), n: Number(row['n']) }))
-  rules.ended({ steps, counters, emits: queue?.emits === true, runs: sagas?.runs() ?? [] })
+  rules.ended({ steps, counters, emits: queue?.emits === true, runs: sagas?.runs() ?? [], followUps: trace })
   if (world.violations.length > 0) return
   for (const node of nodes)
     for (const key of keys) {

@@ -38,6 +38,8 @@ export class Node {
   /** The version of the app that this node runs. */
   version = 0
   skewMs = 0
+  /** Reads the wall clock for the owner. A history replaces this function to record the times. */
+  now = (): number => Date.now()
   edge: Process | null = null
   owner: Process | null = null
   reader: Process | null = null
@@ -191,6 +193,7 @@ export class Node {
       leaveQueue: false,
       nodeIdentity: { name: `${this.host}-0`, life: `life-${this.name}-${this.#startCount}` },
       version: '0',
+      now: this.now,
       links,
       previousOwner,
       watch: heartbeats,

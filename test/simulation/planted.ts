@@ -23,8 +23,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'all-or-none': [
     [
       'owner/batch/run-in-savepoints.js',
-      'await batch.rollbackToSavepoint();\n            results.outcomes.delete(command);',
-      'await batch.releaseSavepoint();\n            results.outcomes.delete(command);',
+      'await batch.rollbackToSavepoint();\n            discardResult(attempt, command);',
+      'await batch.releaseSavepoint();\n            discardResult(attempt, command);',
     ],
   ],
   // Bug: a table command keeps its result although an earlier command of the batch has changed a row that the table command read.
@@ -137,6 +137,41 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (receipt.finished)', 'if (true)']],
   // Bug: recovery does not search for the prepared transactions that a crash left behind.
   'prepared@two-servers': [['transaction/coordinator/recovery.js', 'await this.#recoverBranches(pass, semaphore);', '']],
+  // Bug: the follow-ups of a command that was rolled back are sent nevertheless.
+  'cause+follow-ups': [['owner/batch/attempt-state.js', 'results.sent.discard(command);', '']],
+  // Bug: a named follow-up loses its row when it is parked, and so counts as cancelled.
+  'sent+follow-ups': [['owner/follow-ups/commit-plan.js', 'origin.name === undefined && failure === undefined', 'failure === undefined']],
+  // Bug: a follow-up that is stored before the place up to which its lane has been read is never read.
+  'sent/behind+follow-ups': [['owner/follow-ups/due-queue.js', 'this.#after = { due, number: number - 1 };', ';']],
+  // Bug: a follow-up that has become a command ignores a cancel by a later commit.
+  'cancelled+follow-ups': [['owner/batch/attempt-state.js', 'followUps.isCancelled(command)', 'false']],
+  // Bug: a follow-up ignores a cancel by an earlier command of its own batch.
+  'cancelled/same-batch+follow-ups': [['owner/batch/attempt-state.js', 'results.sent.cancels(name)', 'false']],
+  // Bug: a read of due follow-ups includes those that are due soon.
+  'due+follow-ups': [['owner/follow-ups/due-queue.js', 'until: this.#isTimed ? now : 0', 'until: this.#isTimed ? now + 20 : 0']],
+  // Bug: a follow-up does not wait for the earlier commands of its key.
+  'sent-order+follow-ups': [['owner/follow-ups/entry.js', 'key: keyOfFollowUp(item),', 'key: String(number),']],
+  // Bug: a new owner fires the last time of a schedule again.
+  'schedule@two-files+follow-ups': [['owner/follow-ups/schedules.js', 'if (appends)', 'if (true)']],
+  // Bug: a retry of `perform` gets another id.
+  'call-id+follow-ups': [
+    ['owner/follow-ups/perform-call.js', 'input: value,\n            id,', 'input: value,\n            id: id.repeat(attempt),'],
+  ],
+  // Bug: `perform` is called while the commit that records its start is still in flight.
+  'call-after-commit+follow-ups': [
+    ['owner/follow-ups/follow-ups.js', 'this.performs.started(plan.started, changes.insert.length > 0 ? visible : null);', ''],
+    [
+      'owner/follow-ups/follow-ups.js',
+      'this.performs.plan(plan);',
+      'this.performs.plan(plan);\nthis.performs.started(plan.started, null);',
+    ],
+  ],
+  // Bug: `perform` is called before the commit of its cause is visible in every database.
+  'call-after-commit/shown@two-servers+follow-ups': [['owner/follow-ups/performs.js', 'if (this.#visible !== null)', 'if (false)']],
+  // Bug: a call starts with the commit that cancels its follow-up.
+  'call-cancelled+follow-ups': [['owner/follow-ups/performs.js', 'if (!plan.removes(item.row))', 'if (true)']],
+  // Bug: `run` gets the result of another follow-up's call.
+  'call-result+follow-ups': [['owner/follow-ups/performs.js', 'performed: end.result', 'performed: (state.result ??= end.result)']],
 }
 
 /**
@@ -147,6 +182,8 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'fresh/clocks': ['--faults', 'cutFromHome'],
   'fresh/failover': ['--faults', 'failover'],
   'patience': ['--lasting'],
+  'call-after-commit/shown@two-servers+follow-ups': ['--faults', 'trap,slowCommits'],
+  'schedule@two-files+follow-ups': ['--faults', 'killOwner'],
 }
 
 export interface SearchResult {
@@ -164,7 +201,7 @@ export async function findPlanted(root: string, name: string, options: readonly 
     plantedBuild(folder, edits)
     cpSync(path.join(root, '.cache/simulation'), path.join(folder, '.cache/simulation'), { recursive: true })
     const [, databases = 'one-server'] = /@([\w-]+)/.exec(name) ?? []
-    const [, component = 'none'] = /\+(\w+)/.exec(name) ?? []
+    const [, component = 'none'] = /\+([\w-]+)/.exec(name) ?? []
     const args = ['--first', '--tries', '0', '--databases', databases, '--beside', component, ...(extraOptions[name] ?? []), ...options]
     const output = await outputOf(path.join(folder, '.cache/simulation/run.js'), args)
     const [violation] = /^Seed \d+ violates [\s\S]*?(?=\n(?:Seed|Histories:) )/m.exec(output) ?? []

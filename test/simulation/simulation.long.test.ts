@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process'
 import path from 'node:path'
 import { beforeAll, expect, test } from 'vitest'
 import { repeatCount, sampled } from '../support/sample.ts'
-import { findPlanted } from './planted.ts'
+import { findPlanted, simulationFaults } from './planted.ts'
 
 const root = path.join(import.meta.dirname, '../..')
 
@@ -50,6 +50,13 @@ test.each(sampled(beyondOneDatabase, 1))(
     expect(violation, output).not.toBeNull()
   },
 )
+
+const followUpFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('+follow-ups'))
+
+test.each(sampled(followUpFaults, 1))("detects the planted fault '%s' with the rule that it is named after", async (name) => {
+  const { violation, output } = await findPlanted(root, name, ['--seeds', '100', '--seconds', '10'])
+  expect(violation, output).toContain(`violates '${/^[\w-]+/.exec(name)}'`)
+})
 
 test('shrinks a failing history to the few faults and requests that reproduce the violation', async () => {
   const { output } = await findPlanted(root, 'one-owner', ['--seeds', '60', '--tries', '60'])

@@ -7,7 +7,7 @@
  */
 import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
-import type { AnyCommand } from '../command.ts'
+import { type AnyCommand, isInternal } from '../command.ts'
 import type { IdentifyOptions } from '../identify-caller.ts'
 import { queryParameters } from './query-parameters.ts'
 import { type AnyQuery, resultTtlMsDefault } from '../query.ts'
@@ -265,7 +265,7 @@ export interface DescribedApp {
 
 /** Builds the complete OpenAPI document of an app. All paths are relative to `prefix`. */
 export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
-  const commands = [...app.commands.values()]
+  const commands = [...app.commands.values()].filter((command) => !isInternal(command))
   const queries = [...app.queries.values()]
   const routeSecurity = routeSecurityOf(app)
   const inputs = [

@@ -9,7 +9,9 @@ import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { localDeadEvents, localDeadLetters } from '../shell/home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
-import { parseAddress, integerParser } from '../shell/flags.ts'
+import { causeFields, printFields, printValue } from '../shell/details.ts'
+import { integerParser } from '../shell/flags.ts'
+import { addNodeOptions } from '../shell/node-flags.ts'
 import { groupToJson, groupByError, formatGroups } from './group-by-error.ts'
 import {
   type DeadLetterFilter,
@@ -19,7 +21,7 @@ import {
   type DeadLetterPage,
   pageReader,
 } from './dead-letter-source.ts'
-import { requestNodeJson, defaultUrl } from '../shell/node-requests.ts'
+import { requestNodeJson } from '../shell/node-requests.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 interface Options extends DeadLetterFilter {
@@ -120,14 +122,6 @@ function parseFilterValue(text: string, previous: string | undefined): string {
   return text
 }
 
-function addNodeOptions(command: Command): Command {
-  return command
-    .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(parseAddress))
-    .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
-    .option('--json', 'print JSON to stdout, one object per line')
-    .addHelpText('after', exitCodesHelp)
-}
-
 function addSourceOptions(command: Command): Command {
   return addNodeOptions(command).option('--data <folder>', 'read this data directory instead of querying a node')
 }
@@ -187,7 +181,7 @@ function listEach(terminal: Terminal, options: Options, { deadLetters, more }: D
   const rows = deadLetters.map((deadLetter) => [
     String(deadLetter.position),
     deadLetter.command,
-    deadLetter.key,
+    keyOf(deadLetter) ?? '–',
     deadLetter.id,
     deadLetter.code,
     formatAge(deadLetter.diedAt),
@@ -244,23 +238,34 @@ async function show(terminal: Terminal, options: Options, position: number): Pro
       ? await requestNodeJson<DeadLetterDocument>(options, 'GET', `/admin/dead-letters/${position}`)
       : await readLocalDeadLetter(options.data, position)
   terminal.printJson(deadLetter)
-  const rows = [
-    ['command', deadLetter.command],
-    ['key', deadLetter.key],
-    ['id', deadLetter.id],
-    ['tenant', deadLetter.tenant],
-    ['caller', deadLetter.caller === null ? '–' : JSON.stringify(deadLetter.caller)],
-    ['position', String(deadLetter.position)],
-    ['accepted', new Date(deadLetter.acceptedAt).toISOString()],
-    ['failed', `${new Date(deadLetter.diedAt).toISOString()}, after ${pluralize(deadLetter.attempts, 'attempt')}`],
-    ['its key', deadLetter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'],
-    ['error', `${terminal.style('red', deadLetter.code)}  ${deadLetter.message}`],
-  ]
-  for (const line of formatTable(rows.map(([name = '', value = '']) => [terminal.style('dim', name), value]))) terminal.print(line)
-  terminal.print()
-  terminal.print(`  ${terminal.style('dim', 'input')}`)
-  for (const line of JSON.stringify(deadLetter.input, null, 2).split('\n')) terminal.print(`  ${line}`)
+  const { followUp } = deadLetter
+  const keyState = deadLetter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'
+  printFields(terminal, {
+    'command': deadLetter.command,
+    'key': keyOf(deadLetter),
+    'id': deadLetter.id,
+    'tenant': deadLetter.tenant,
+    'caller': deadLetter.caller === null ? '–' : JSON.stringify(deadLetter.caller),
+    'position': String(deadLetter.position),
+    ...(followUp && { ...causeFields(followUp.cause), name: followUp.name, due: new Date(followUp.dueAt).toISOString() }),
+    'accepted': new Date(deadLetter.acceptedAt).toISOString(),
+    'failed': `${new Date(deadLetter.diedAt).toISOString()}, after ${pluralize(deadLetter.attempts, 'attempt')}`,
+    'its key': keyOf(deadLetter) === undefined ? undefined : keyState,
+    'error': `${terminal.style('red', deadLetter.code)}  ${deadLetter.message}`,
+    'redrive': redriveEffect(deadLetter),
+  })
+  printValue(terminal, 'input', deadLetter.input)
+  if (followUp?.performed !== undefined) printValue(terminal, 'result of perform', followUp.performed)
   return exitCodes.ok
+}
+
+/** Returns undefined for a follow-up that failed before its command could run, because its stored key is only a placeholder. */
+const keyOf = ({ key, followUp }: DeadLetterDocument): string | undefined => (followUp?.failure === undefined ? key : undefined)
+
+/** Says whether the redrive of a follow-up calls an outside service. */
+function redriveEffect({ followUp }: DeadLetterDocument): string | undefined {
+  if (followUp?.performed !== undefined) return 'uses the stored result, and does not call perform again'
+  return followUp?.failure === undefined ? undefined : 'starts the follow-up again, including any perform, with the same id'
 }
 
 async function readLocalDeadLetter(data: string, position: number): Promise<DeadLetterDocument> {

@@ -54,13 +54,18 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
       `These files already exist: ${existingFiles.join(', ')}. Nothing was changed.`,
       'Copy them elsewhere and pass --replace, which deletes them. Or pass --data with another folder.',
     )
-  const { outcomes, waiting, dead } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
-  terminal.printJson({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead })
+  const { outcomes, waiting, dead, followUps = 0 } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
+  terminal.printJson({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead, followUps })
   for (const line of formatTable(files.map(({ name, path }) => [name, path]))) terminal.print(line)
   terminal.print()
   terminal.print(
     `${terminal.style('green', 'Restored')}: ${pluralize(outcomes, 'outcome')}, ${pluralize(waiting, 'waiting command')}, ${pluralize(dead, 'dead letter')}. Start the app now.`,
   )
   terminal.print('Then have callers resend their commands since the backup, with the same ids.')
+  if (followUps > 0) {
+    terminal.print()
+    terminal.print(`The backup has ${pluralize(followUps, 'follow-up')}. In a restored app, perform stays paused.`)
+    terminal.print('If this is the live app, start it and run: headrace scheduled allow-perform')
+  }
   return exitCodes.ok
 }

@@ -115,7 +115,7 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
   const hint =
     name === 'admin-refused'
       ? "Run this command on the node's machine, as the user who runs the node. Or set HEADRACE_ADMIN_TOKEN."
-      : status === 404 && path.startsWith('/admin/') && name !== 'dead-letter-unknown'
+      : status === 404 && path.startsWith('/admin/') && !['dead-letter-unknown', 'follow-up-unknown'].includes(name)
         ? 'Specify the operations port, such as --url :9090. That port is set by --operations-port or, in your own server, by the plugin option operations: { port: 9090 }.'
         : undefined
   return new CliError(

@@ -1,5 +1,5 @@
 /**
- * Routes for the operators of a node: dead letters, blocked keys and status.
+ * Routes for the operators of a node: dead letters, follow-ups, blocked keys and status.
  *
  *   await fastify.register(adminRoutes, { link, prefix: '/admin' })
  *
@@ -13,6 +13,7 @@
  *   GET  /admin/dead-events?after=0&limit=100       events that were set aside
  *   POST /admin/dead-events/:position/redrive
  *   POST /admin/dead-events/:position/drop
+ *   GET  /admin/follow-ups                          with further routes below this path (see follow-up-routes.ts)
  *   GET  /admin/blocked-keys
  *   GET  /admin/nodes
  *   POST /admin/nodes/:name/drain
@@ -23,12 +24,14 @@
 import { maxHeaderSize, type Server } from 'node:http'
 import type { FastifyPluginAsync } from 'fastify'
 import { guardAdminRoutes, type GuardOptions } from '../../admin/access-control.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import type { DeadLetter } from '../../home/contract.ts'
+import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { diagnose } from '../../link/app-health-diagnostics.ts'
 import { forward } from '../../link/forward.ts'
+import { pageOf, parseWholeNumber } from './admin-parameters.ts'
+import { followUpRoutes } from './follow-up-routes.ts'
 import { asHeadraceError, reportProblem, sendProblem } from './problem-document.ts'
 import { redriveRoute } from './redrive-route.ts'
 
@@ -45,9 +48,6 @@ export interface AdminOptions extends GuardOptions {
    */
   readonly callers?: Server | undefined
 }
-
-/** The maximum number of dead letters in one response. */
-const listMax = 1_000
 
 /** Registers the admin routes. Throws 'option-invalid' if the token is too short. */
 export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, callers = fastify.server, token }) => {
@@ -88,6 +88,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     return { position, done: 'drop' }
   })
   fastify.register(redriveRoute, { link })
+  fastify.register(followUpRoutes, { link })
   const events = forward(() => link).operations
   fastify.get<{ Querystring: Record<string, unknown> }>('/dead-events', async ({ query }) => {
     const page = pageOf(query)
@@ -121,32 +122,24 @@ const idReusedMessages = {
 }
 
 /** A dead letter in the form that operators receive. `id` is the id that the caller sent, and `caller` and `input` are parsed JSON. */
-export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input'> {
+export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input' | 'followUp'> {
   /** The caller's identity, or null if the command had none. */
   readonly caller: unknown
   readonly input: unknown
+  /** Present if the app itself sent the command. `performed` is the parsed result of `perform`, if a call has succeeded. */
+  readonly followUp?: (Omit<FollowUpOrigin, 'performed'> & { readonly performed?: unknown }) | undefined
 }
 
 export function deadLetterDocument(deadLetter: DeadLetter): DeadLetterDocument {
   // Home stores an id as command/tenant/id, which makes it unique across all commands and tenants. Strip the first two parts.
-  const id = deadLetter.id.slice(deadLetter.command.length + deadLetter.tenant.length + 2)
+  const id = deadLetter.id.split('/').slice(2).join('/')
   const caller: unknown = deadLetter.caller === '' ? null : JSON.parse(deadLetter.caller)
-  return { ...deadLetter, id, caller, input: JSON.parse(deadLetter.input) as unknown }
-}
-
-function pageOf(query: Readonly<Record<string, unknown>>): { readonly after: number; readonly limit: number } {
-  return {
-    after: parseWholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER),
-    limit: parseWholeNumber('limit', query['limit'] ?? '100', listMax),
-  }
+  const document = { ...deadLetter, id, caller, input: JSON.parse(deadLetter.input) as unknown }
+  const { followUp } = deadLetter
+  if (followUp?.performed === undefined) return document
+  return { ...document, followUp: { ...followUp, performed: JSON.parse(followUp.performed) as unknown } }
 }
 
 function positionOf({ position }: { readonly position: string }): number {
   return parseWholeNumber('position', position, Number.MAX_SAFE_INTEGER)
-}
-
-function parseWholeNumber(name: string, text: unknown, max: number): number {
-  const value = typeof text === 'string' && /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
-  if (!(value <= max)) throw new HeadraceError('parameter-invalid', `${name} must be a whole number up to ${max}.`)
-  return value
 }

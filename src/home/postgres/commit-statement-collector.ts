@@ -2,12 +2,14 @@
 import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { BatchRecord, DeadLetter, Entry, QueuedEvent } from '../contract.ts'
 import { toStoredEvent } from '../dead-events.ts'
+import type { FollowUpChanges } from '../follow-up-contract.ts'
+import * as followUpSql from './follow-up-statements.ts'
 import * as sql from './statements.ts'
 import type { TableRotation } from './table-rotation.ts'
 
 /** The counters of home's contents. The owner keeps them in memory because they are read often. */
 export type Counts = {
-  -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'blockedKeys' | 'dead' | 'events' | 'deadEvents']: number
+  -readonly [Name in 'waiting' | 'waitingBytes' | 'parked' | 'blockedKeys' | 'dead' | 'events' | 'deadEvents' | 'followUps']: number
 } & {
   lastEvent: number
 }
@@ -33,7 +35,7 @@ export class CommitChanges {
     for (const [index, effect] of this.#effects) effect(results[index] as Result)
   }
 
-  record({ done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord): void {
+  record({ done, parked, blocked, dead, events, positions, setAside = [], followUps }: BatchRecord): void {
     this.removeCommands(parked.map(({ position }) => position))
     this.park(parked)
     // If `blocked` has several entries for one key, the last entry wins.
@@ -48,7 +50,27 @@ export class CommitChanges {
         this.#counts.deadEvents += setAside.length
       })
     }
+    if (followUps !== undefined) this.changeFollowUps(followUps)
     if (positions !== undefined) this.#add(sql.savePositions(positions))
+  }
+
+  changeFollowUps({ deleteNumbers, deleteNames, insert, schedules, allowsPerform }: FollowUpChanges): void {
+    const countDeleted = ({ rowCount }: Result): void => {
+      this.#counts.followUps -= rowCount ?? 0
+    }
+    if (deleteNumbers.length > 0) this.#add(followUpSql.deleteFollowUps(deleteNumbers), countDeleted)
+    if (deleteNames.length > 0) this.#add(followUpSql.deleteNamedFollowUps(deleteNames), countDeleted)
+    if (insert.length > 0) {
+      this.#add(followUpSql.insertFollowUps(insert), () => {
+        this.#counts.followUps += insert.length
+      })
+    }
+    if (schedules !== undefined) this.#add(followUpSql.saveSchedules(schedules))
+    if (allowsPerform === true) this.#add(followUpSql.saveLocation())
+  }
+
+  rescheduleFollowUps(numbers: readonly number[]): void {
+    if (numbers.length > 0) this.#add(followUpSql.rescheduleFollowUps(numbers))
   }
 
   /** Inserts waiting commands. Each command must be new to home, or must have been deleted earlier in the same commit. */

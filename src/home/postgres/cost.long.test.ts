@@ -24,7 +24,17 @@ const analyze = `analyze ${tables.join(', ')}`
 const readSoFar = `select sum(pg_stat_get_xact_tuples_returned(oid))::integer as rows
   from pg_class where relname ~ '^headrace_(command|blocked_key|dead_letter|event)'`
 
-const counts = { waiting: 1, waitingBytes: 1, parked: 1, blockedKeys: 1, dead: 1, events: 1, deadEvents: 1, lastEvent: 2 * backlog }
+const counts = {
+  waiting: 1,
+  waitingBytes: 1,
+  parked: 1,
+  blockedKeys: 1,
+  dead: 1,
+  events: 1,
+  deadEvents: 1,
+  followUps: 1,
+  lastEvent: 2 * backlog,
+}
 const some = [1, 2, 3, backlog / 2, backlog]
 
 function partsOf(change: (changes: CommitChanges) => void): PipelineStatement[] {

@@ -9,7 +9,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { Home } from '../contract.ts'
 import { rowWaitMs } from '../batch-failures.ts'
-import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
+import { changesOf, commitOf, entryOf, followUpOf, outcomeOf, recordOf } from '../test-support/harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { behindProxy, type DatabaseStore, opened, store } from './test-support/homes.ts'
 import { clusterState, invalidatedSince } from './cluster-statements.ts'
@@ -125,6 +125,19 @@ describe.skipIf(missing !== null)(`a commit whose message is lost${skipSuffix(mi
     proxy.drop()
     proxy.heal()
     expect(await committing).toBe('nothing')
+  })
+
+  it('leaves the count of follow-ups correct', async () => {
+    const at = await store()
+    const { proxy, home } = await behindProxy(at)
+    await home.followUps.change(changesOf({ insert: [followUpOf(1), followUpOf(2, { name: 'a' }), followUpOf(3)] }), 3)
+    proxy.hold('down')
+    const changing = home.followUps.change(changesOf({ deleteNumbers: [1], deleteNames: ['a', 'none'], insert: [followUpOf(4)] }), 4)
+    await expect.poll(() => at.sql('select from headrace.headrace_follow_up')).toHaveLength(2)
+    proxy.drop()
+    proxy.heal()
+    await changing
+    expect([home.followUps.count(), (await home.counts()).followUps]).toEqual([2, 2])
   })
 
   it('does not cause a later event to reuse the number of an earlier event', async () => {

@@ -45,11 +45,13 @@ import {
   rowWaitMs,
   zeroIfClosed,
 } from '../batch-failures.ts'
+import type { FollowUpChanges, FollowUpStore } from '../follow-up-contract.ts'
 import { closeWithTimeout } from '../servers/recovery.ts'
 import { PostgresBatch } from './batch.ts'
 import { CommitChanges, type WriteRotation } from './commit-statement-collector.ts'
 import { OutcomeExpiry } from './expiry.ts'
 import { type FencedWriter, runLongRead } from './fenced-writer.ts'
+import { followUpReads } from './follow-ups.ts'
 import { writePages } from './saved-id-fingerprints.ts'
 import { lockTableForWrite } from './outcome-statements.ts'
 import { type RunQuery, outcomesOf, PostgresOutcomes } from './outcomes.ts'
@@ -79,6 +81,7 @@ export class PostgresHome implements Home {
   readonly shared = true
   readonly interrupted: boolean
   readonly lastAttempted: Entry | null
+  readonly followUps: FollowUpStore
   readonly #participant: PostgresParticipant
   readonly #names: ReadonlySet<string>
   readonly #statementTimeoutMs: number
@@ -96,6 +99,14 @@ export class PostgresHome implements Home {
     this.firstPosition = writer.row.position + 1
     this.interrupted = interrupted
     this.lastAttempted = lastAttempted
+    this.followUps = {
+      ...followUpReads(participant, writer),
+      change: async (followUps, position) => {
+        const build: BuildCommit<void> = async (changes) => ({ result: changes.changeFollowUps(followUps), position })
+        // These commits alternate with batches. With another lock timeout than theirs, each would cost two more round trips.
+        return this.#write(build, rowWaitMs).catch((error: unknown) => Promise.reject(lockAsBusy(error)))
+      },
+    }
     this.#participant = participant
     this.#names = new Set(databases.map(({ name }) => name))
     this.#statementTimeoutMs = statementTimeoutMs
@@ -132,7 +143,7 @@ export class PostgresHome implements Home {
     return this.#participant.doubt()
   }
 
-  async append(entries: readonly Entry[]): Promise<KnownId[]> {
+  async append(entries: readonly Entry[], followUps?: FollowUpChanges): Promise<KnownId[]> {
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), 0)
     const known = await this.#write(async (changes) => {
       const ids = entries.map(({ id }) => id)
@@ -142,6 +153,7 @@ export class PostgresHome implements Home {
       const sorted = splitNewAndKnown(entries, { decided: (id) => outcomes.get(id), waiting: (id) => known.get(id) })
       changes.insertCommands(sorted.fresh.filter(({ suspect }) => !suspect))
       changes.park(sorted.fresh.filter(({ suspect }) => suspect))
+      if (followUps !== undefined) changes.changeFollowUps(followUps)
       crashPoint('append.before-commit')
       return { result: sorted.known, position }
     })
@@ -294,15 +306,16 @@ export class PostgresHome implements Home {
       const hits = await this.#outcomes.findHits(ids, this.#runQuery)
       const [waiting, blocking] = await this.#read(sql.knownAmong(ids), sql.blockingDeadLetters(keys, leaving))
       const known = sql.knownIn(waiting)
-      const { results, parked, resumedKeys } = planRedrive(deadLetters, {
+      const { results, parked, resumedKeys, ...plan } = planRedrive(deadLetters, {
         outcomes: outcomesOf(hits),
         waits: (id) => known.has(id),
         blocking: sql.blockingIn(blocking),
       })
-      const parkedIds = new Set(parked.map(({ id }) => id))
-      changes.add(...this.#outcomes.deleteStatements(hits.filter(({ outcome }) => parkedIds.has(outcome.id))))
+      const redrivenIds = new Set(plan.ids)
+      changes.add(...this.#outcomes.deleteStatements(hits.filter(({ outcome }) => redrivenIds.has(outcome.id))))
       changes.removeDeadLetters(leaving)
       changes.park(parked)
+      changes.rescheduleFollowUps(plan.rescheduled)
       changes.resumeKeys(resumedKeys)
       if (parked.length < deadLetters.length) changes.freeKeys(resumedKeys)
       return { result: results }
@@ -317,8 +330,9 @@ export class PostgresHome implements Home {
   }
 
   /** Deletes a dead letter. Returns true if it was the only dead letter that blocked its key, so that the key resumes. */
-  async #drop(changes: CommitChanges, { position, key, blocks }: DeadLetter): Promise<boolean> {
+  async #drop(changes: CommitChanges, { position, key, blocks, followUp }: DeadLetter): Promise<boolean> {
     changes.removeDeadLetters([position])
+    if (followUp !== undefined) changes.changeFollowUps({ deleteNumbers: [followUp.number], deleteNames: [], insert: [] })
     if (!blocks || (await this.#read(sql.blockingDeadLetters([key], [position])))[0].length > 0) return false
     changes.resumeKeys([key])
     changes.freeKeys([key])
@@ -447,12 +461,12 @@ export class PostgresHome implements Home {
    * Runs a separate commit outside of a batch. `build` may read from home, because nothing else writes while it runs.
    * Throws once home is closing, so that no commit follows the commit that closes home.
    */
-  async #write<T>(build: BuildCommit<T>): Promise<T> {
+  async #write<T>(build: BuildCommit<T>, lockTimeoutMs?: number): Promise<T> {
     this.#lifetime.throwIfClosed()
-    return this.#commit(build)
+    return this.#commit(build, lockTimeoutMs)
   }
 
-  async #commit<T>(build: BuildCommit<T>): Promise<T> {
+  async #commit<T>(build: BuildCommit<T>, lockTimeoutMs?: number): Promise<T> {
     await this.#writeLock.acquire()
     let branch: PostgresBranch | null = null
     try {
@@ -463,7 +477,7 @@ export class PostgresHome implements Home {
       // rows stay locked.
       changes.add(holdEpochLock(this.#lock, this.#writer.row.epoch))
       const { result, ...rowChange } = await build(changes)
-      branch = await this.#writer.begin()
+      branch = await this.#writer.begin(lockTimeoutMs)
       await this.#writer.commit(branch, changes, rowChange)
       return result
     } catch (error) {

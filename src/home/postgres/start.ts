@@ -19,6 +19,7 @@ import { closeWithTimeout, deploymentOf, checkPrerequisites, retryWhileUnavailab
 import { countWaiting, FencedWriter, type FencedWriterDependencies } from './fenced-writer.ts'
 import { type StartState, PostgresHome } from './home.ts'
 import { lockOwnerHeartbeat } from './cluster-statements.ts'
+import { listFollowUps } from './follow-up-statements.ts'
 import * as sql from './statements.ts'
 import { initialRotation, parseRotation } from './table-rotation.ts'
 
@@ -140,7 +141,12 @@ async function endOwnerSessions(participant: PostgresParticipant, options: HomeO
  * Returns statements that check that home's tables are readable. They run before the takeover commits, so that a node
  * that cannot read the tables does not keep other nodes from owning home.
  */
-const readChecks = (): PipelineStatement[] => [sql.waitingAfter(0, 0, 0), sql.deadLetters(0, 0), sql.firstEvents(0, 0)]
+const readChecks = (): PipelineStatement[] => [
+  sql.waitingAfter(0, 0, 0),
+  sql.deadLetters(0, 0),
+  sql.firstEvents(0, 0),
+  listFollowUps({ after: 0, limit: 0 }),
+]
 
 type TakeoverResult = Omit<StartState, 'participant' | 'interrupted'>
 

@@ -207,7 +207,7 @@ export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): Pipel
 export const oldestCommand = (): PipelineStatement => uncachedQuery('select entry from headrace.headrace_command order by position limit 1')
 
 /**
- * Counts home's commands, blocked keys, dead letters and events, reading each table once. The column names match the
+ * Counts home's commands, blocked keys, dead letters, events and follow-ups, reading each table once. The column names match the
  * properties of `Counts`.
  */
 export const counts = (): PipelineStatement =>
@@ -216,6 +216,7 @@ export const counts = (): PipelineStatement =>
     from headrace.headrace_command) as commands,
   (select count(*) as "blockedKeys" from headrace.headrace_blocked_key) as keys,
   (select count(*) as "dead" from headrace.headrace_dead_letter) as letters,
+  (select count(*) as "followUps" from headrace.headrace_follow_up) as follow_ups,
   (select count(*) filter (where not (${isDeadEventSql('event')})) as "events", count(*) filter (where ${isDeadEventSql('event')}) as "deadEvents",
     coalesce(max(n), 0) as "lastEvent" from headrace.headrace_event) as events`)
 

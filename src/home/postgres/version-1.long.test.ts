@@ -30,8 +30,8 @@ async function ofVersion1(): Promise<DatabaseStore> {
   await home.close()
   const tables = [100_000, 0, 10_000].map((until) => ({ count: until === 0 ? 0 : 3, since: 0, until }))
   await at.sql(`
-    drop table headrace.headrace_id_page, ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()};
-    alter table headrace.headrace_home drop column newer_owner, drop column positions;
+    drop table headrace.headrace_id_page, headrace.headrace_follow_up, ${[3, 4, 5, 6, 7].map((n) => `headrace.headrace_outcome_${n}`).join()};
+    alter table headrace.headrace_home drop column newer_owner, drop column positions, drop column schedules, drop column location;
     drop index headrace.headrace_command_ready, headrace.headrace_dead_letter_blocking, headrace.headrace_event_dead;
     delete from headrace.headrace_meta where name = 'home';
     insert into headrace.headrace_outcome_2 select 'id-' || n, 'failed', 'd', '{}', n, 1 from generate_series(1, 3) n;
@@ -50,7 +50,7 @@ describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, (
         .sort()
         .join('')
     await fill(home, 7, 1)
-    expect([await version(at), await known()]).toEqual([3, '1234567'])
+    expect([await version(at), await known()]).toEqual([4, '1234567'])
     expect([await home.prune(), await home.prune(), await known()]).toEqual([2, 0, '14567'])
     expect(await at.sql('select from headrace.headrace_outcome_2')).toEqual([])
     await home.redrive([1, 4])

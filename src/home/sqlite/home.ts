@@ -20,6 +20,7 @@ import type {
   StoredOutcome,
 } from '../contract.ts'
 import { zeroIfClosed } from '../batch-failures.ts'
+import type { FollowUpChanges, FollowUpStore } from '../follow-up-contract.ts'
 import { Commits, type HomeFiles } from './commit-runner.ts'
 import type { FileMarker } from './last-batch-marker.ts'
 import type { Records } from './records/records.ts'
@@ -41,6 +42,7 @@ export class SqliteHome implements DecidingHome {
   readonly identity: string
   readonly epoch: number
   readonly decisions: DecisionLog
+  readonly followUps: FollowUpStore
   readonly space: () => HomeSpace | null
   readonly #commits: Commits
   readonly #records: Records
@@ -56,18 +58,20 @@ export class SqliteHome implements DecidingHome {
     this.identity = home
     this.epoch = epoch
     this.decisions = this.#decisionLog(records, logName)
+    this.followUps = this.#followUpStore(records)
     this.space = () => spaceOf(file)
     this.#commits = new Commits(state)
     this.#records = records
     this.#retentionMs = outcomeRetentionMs
   }
 
-  async append(entries: readonly Entry[]): Promise<KnownId[]> {
+  async append(entries: readonly Entry[], followUps?: FollowUpChanges): Promise<KnownId[]> {
     // The last command in `entries` does not always have the highest position. When a caller asks for its command to be
     // persisted, that command may be appended after newer commands.
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), this.#commits.position)
     const append = (): KnownId[] => {
       const known = this.#records.append(entries)
+      if (followUps !== undefined) this.#records.followUps.change(followUps)
       crashPoint('append.before-commit')
       return known
     }
@@ -202,6 +206,18 @@ export class SqliteHome implements DecidingHome {
 
   close(): Promise<void> {
     return this.#commits.close()
+  }
+
+  #followUpStore({ followUps }: Records): FollowUpStore {
+    return {
+      count: () => followUps.size,
+      summary: async () => this.#commits.read(() => followUps.summary()),
+      due: async (page) => this.#commits.read(() => followUps.due(page)),
+      countDue: async (page) => this.#commits.read(() => followUps.countDue(page)),
+      list: async (filter) => this.#commits.read(() => followUps.list(filter)),
+      change: (changes, position) =>
+        this.#commits.write(() => followUps.change(changes), { position: Math.max(position, this.#commits.position) }),
+    }
   }
 
   #decisionLog({ decisions }: Records, name: string): DecisionLog {

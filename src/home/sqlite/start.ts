@@ -174,6 +174,7 @@ async function takeOver(home: AppFile, options: SqliteHomeOptions, loaded: Recor
     }
     if (servers !== null) writeLocations(home, others, servers)
     if (app !== undefined) writeClaim(home, app)
+    if (isCopy(options)) loaded?.followUps.markAsBackup()
   })
   return loaded ?? new Records(home, home.marker as FileMarker, !isCopy(options))
 }

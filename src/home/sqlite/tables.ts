@@ -64,6 +64,20 @@ create index headrace_command_ready on headrace_command (position) where parked 
 create index headrace_dead_letter_blocking on headrace_dead_letter (key) where blocks = 1;
 create index headrace_event_dead on headrace_event (n) where substr(event, 1, 11) = '{"refusal":';`
 
+const followUpTables = `
+create table headrace_follow_up (
+  number integer primary key,
+  lane text not null,
+  due integer,
+  name text,
+  command text not null,
+  body text not null,
+  crc integer not null
+);
+create index headrace_follow_up_due on headrace_follow_up (lane, due);
+create unique index headrace_follow_up_name on headrace_follow_up (name) where name is not null;
+create table headrace_follow_up_state (name text primary key not null, value text not null, crc integer not null) without rowid;`
+
 /**
  * The version of Headrace's tables is stored in the file marker, the row that records a SQLite file's home and last
  * batch. A new file gets its version when that row is inserted.
@@ -84,6 +98,7 @@ export const homeTables: Tables = {
       version: 3,
       sql: 'create table headrace_position (one integer primary key check (one = 1), positions text not null, crc integer not null);',
     },
+    { version: 4, sql: followUpTables },
   ],
   record: versionInMarker,
   newerCode: 'data-version',

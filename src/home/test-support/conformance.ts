@@ -21,6 +21,7 @@ import {
   recordOf,
 } from './harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
+import { followUpConformance } from './follow-up-conformance.ts'
 import { homeModel } from './model.ts'
 import { outcomeConformance } from './outcome-conformance.ts'
 
@@ -74,6 +75,7 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
         blockedKeys: 0,
         events: 0,
         deadEvents: 0,
+        followUps: 0,
         oldestAcceptedAt: entries[0]?.acceptedAt,
       })
     })
@@ -439,5 +441,6 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
   })
 
   outcomeConformance({ describe }, engine, onStore)
+  followUpConformance({ describe }, engine, onStore)
   homeModel({ describe }, engine, onStore)
 }

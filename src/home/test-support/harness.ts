@@ -1,9 +1,10 @@
 /**
  * Helpers for the test suites of home: the interface of a store on which homes are opened, and builders for commands,
- * outcomes and batch records.
+ * outcomes, follow-ups and batch records.
  */
 import type { Row } from '../../databases/contract.ts'
 import type { BatchRecord, Committed, DeadLetter, Entry, Home, StoredOutcome } from '../contract.ts'
+import { applyLane, type DuePage, type FollowUpChanges, type StoredFollowUp } from '../follow-up-contract.ts'
 
 export interface OpenHomeOptions {
   /** How long home keeps outcomes, in milliseconds. The default is one day. */
@@ -56,6 +57,32 @@ export function outcomeOf({ id, digest, position }: Entry, status: StoredOutcome
 export function deadLetterOf({ suspect: _suspect, ...entry }: Entry, blocks: boolean): DeadLetter {
   return { ...entry, attempts: entry.attempts + 1, code: 'handler-failed', message: 'no', diedAt: 1_700_000_000_500, blocks }
 }
+
+export function followUpOf(number: number, overrides: Partial<StoredFollowUp> = {}): StoredFollowUp {
+  return {
+    number,
+    lane: applyLane,
+    due: 0,
+    command: 'thing.do',
+    tenant: 'default',
+    id: `follow-up-${number}`,
+    caller: '',
+    input: `{"n":${number}}`,
+    cause: { command: 'thing.start', id: 'cause', position: 1 },
+    dueAt: 1_700_000_000_000,
+    links: 1,
+    ...overrides,
+  }
+}
+
+export function changesOf(overrides: Partial<FollowUpChanges>): FollowUpChanges {
+  return { deleteNumbers: [], deleteNames: [], insert: [], ...overrides }
+}
+
+export const numbersOf = (rows: readonly StoredFollowUp[]): number[] => rows.map(({ number }) => number)
+
+/** Selects the first follow-ups that need no call of `perform`, whenever they are due. */
+export const firstPage: DuePage = { lane: applyLane, after: { due: 0, number: 0 }, until: 2 ** 50, limit: 100, bytesMax: 1_000_000_000 }
 
 export function recordOf(overrides: Partial<BatchRecord>): BatchRecord {
   return { position: 0, outcomes: [], done: [], parked: [], blocked: [], dead: [], events: [], stale: [], ...overrides }

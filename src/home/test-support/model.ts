@@ -45,6 +45,7 @@ class Model {
       blockedKeys: this.blocked.size,
       events: 0,
       deadEvents: 0,
+      followUps: 0,
       oldestAcceptedAt: oldest?.acceptedAt ?? null,
     }
   }

@@ -37,6 +37,9 @@ export class AdmissionControl {
   /** The number of dead letters in home. */
   deadLetters: number
   readonly deadLettersMax: number
+  /** The number of follow-ups in home. */
+  followUps: number
+  readonly scheduledMax: number
   /** The names of the commands that have produced a dead letter since the number of dead letters reached `deadLettersMax`. */
   readonly #failingCommands = new Set<string>()
 
@@ -50,6 +53,8 @@ export class AdmissionControl {
     this.events = counts.events
     this.deadEvents = counts.deadEvents ?? 0
     this.deadEventsMax = limits.deadEventsMax ?? limitTable.deadEventsMax.default
+    this.followUps = counts.followUps ?? 0
+    this.scheduledMax = limits.scheduledMax ?? limitTable.scheduledMax.default
     this.deadLetters = counts.dead
     this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
   }
@@ -69,6 +74,12 @@ export class AdmissionControl {
     return this.inHome >= this.#limits.waitingCommandsMax || this.bytesInHome >= this.#limits.waitingBytesMax
   }
 
+  /** True if home has no capacity for what further commands would store. Due follow-ups wait while this is the case. */
+  get isFull(): boolean {
+    const { eventsMax, outcomesMax } = this.#limits
+    return this.isHomeFull || this.events >= eventsMax || this.deadEvents >= this.deadEventsMax || this.outcomes >= outcomesMax
+  }
+
   recordBatch(commands: number, ms: number): void {
     this.decided += commands
     if (commands > 0) this.#throughput.recordBatch(commands, ms)
@@ -78,7 +89,7 @@ export class AdmissionControl {
    * Returns the error with which a command of this size is refused now, or null if the command can be admitted. The
    * error is 'overloaded', 'queue-full' or 'queue-slow', and includes a retry delay.
    */
-  refusal(bytes: number, outcomesMax = this.#limits.outcomesMax): HeadraceError | null {
+  refusal(bytes: number, outcomesMax = this.#limits.outcomesMax, scheduledMax = this.scheduledMax): HeadraceError | null {
     const { inFlightMax, waitingCommandsMax, waitingBytesMax, expectedWaitMsMax, eventsMax } = this.#limits
     const { callers, bytesInHome, events, outcomes, expectedWaitMs } = this
     const waiting = this.inHome + this.inQueue
@@ -103,6 +114,11 @@ export class AdmissionControl {
       return refused(
         'queue-full',
         `There are ${this.deadEvents} dead events; deadEventsMax is ${this.deadEventsMax}. Remove the cause (headrace dlq ls --events), then redrive or drop some, or raise the limit.`,
+      )
+    if (this.followUps >= scheduledMax)
+      return refused(
+        'queue-full',
+        `${this.followUps} follow-ups are stored; scheduledMax is ${this.scheduledMax}. See what is waiting (headrace scheduled ls), or raise the limit.`,
       )
     if (outcomes >= outcomesMax)
       return refused(

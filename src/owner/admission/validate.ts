@@ -2,7 +2,7 @@
  * Validates incoming commands. A message becomes either a validated command or an error that says what is wrong with
  * the message. Validation has no side effects: nothing is stored, counted or looked up here.
  */
-import { type AnyCommand, unknownCommand } from '../../app/command.ts'
+import { type AnyCommand, isInternal, publicNamesOf, unknownCommand } from '../../app/command.ts'
 import { checkTenant } from '../../app/identify-caller.ts'
 import { keyOf } from '../../app/command-key.ts'
 import type { Limits } from '../../app/options.ts'
@@ -48,7 +48,16 @@ export function validateCommand(
   message: CommandMessage,
   now: () => number = Date.now,
 ): ValidatedCommand | Promise<ValidatedCommand> {
-  const command = requireCommand(commands, message.command)
+  return validateAs(requireCommand(commands, message.command), limits, message, now)
+}
+
+/** Like `validateCommand`, for a command that has already been looked up. That command may be internal. */
+export function validateAs(
+  command: AnyCommand,
+  limits: Pick<Limits, 'inputBytesMax' | 'handlerTimeoutMs'>,
+  message: Pick<CommandMessage, 'command' | 'tenant' | 'id' | 'caller' | 'input'>,
+  now: () => number = Date.now,
+): ValidatedCommand | Promise<ValidatedCommand> {
   checkAddress(message)
   const { input } = message
   if (input.length > limits.inputBytesMax || (input.length * 3 > limits.inputBytesMax && Buffer.byteLength(input) > limits.inputBytesMax))
@@ -105,9 +114,12 @@ export function checkAddress({ tenant, id }: Pick<CommandAddress, 'tenant' | 'id
     )
 }
 
-/** Returns the definition of the named command. Throws 'command-unknown' if the app does not define the command. */
+/**
+ * Returns the definition of a command that a caller names. Throws 'command-unknown' if the app does not define the
+ * command, or if the command is internal. Both cases get the same error, so that callers cannot discover internal names.
+ */
 export function requireCommand(commands: ReadonlyMap<string, AnyCommand>, name: string): AnyCommand {
   const command = commands.get(name)
-  if (command !== undefined) return command
-  throw unknownCommand(name, [...commands.keys()])
+  if (command !== undefined && !isInternal(command)) return command
+  throw unknownCommand(name, publicNamesOf(commands))
 }

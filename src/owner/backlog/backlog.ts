@@ -205,6 +205,28 @@ export class Backlog {
   }
 
   /**
+   * Adds a due follow-up to the backlog. It is durable, because its row stays in home until a commit applies the command
+   * or stores it. If `mustPersist` is true, the command is stored in home before its batch begins.
+   */
+  addFollowUp(entryAt: (position: number) => Entry, checked: ValidatedCommand | null, mustPersist: boolean): void {
+    const entry = entryAt(++this.position)
+    const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, checked, null, 'gate', this.#onPersistRequest)
+    command.inHome = false
+    command.persistRequested = mustPersist
+    this.#enqueue(command)
+  }
+
+  /** True while commands wait in home that have not been read back into memory. New commands then go through home too. */
+  get isSpilling(): boolean {
+    return this.#hasUnread
+  }
+
+  /** True while the owner's loop waits for work. */
+  get isIdle(): boolean {
+    return this.#wake !== null
+  }
+
+  /**
    * The number of commands that a command queue or a log may deliver to the backlog now. It is zero while home has
    * earlier commands that have not been read back into memory.
    */
@@ -213,12 +235,19 @@ export class Backlog {
   }
 
   #admit(command: CommandState): void {
-    const { suspect, input } = command.entry
     this.admission.callers += 1
+    this.#enqueue(command)
+  }
+
+  #enqueue(command: CommandState): void {
+    const { suspect, input, followUp } = command.entry
     // A command from the command queue stays in memory instead of being stored in home. If only some of these commands were
     // stored, a crash could change their order: the queue would redeliver an earlier command after a later one was read from
     // home.
-    if (!suspect && (command.delivered || (!this.#hasUnread && this.#ready.hasCapacity(input.length)))) {
+    // A follow-up never starts the spilling, because commands from the queue would overtake it. Follow-ups arrive more slowly than
+    // batches take them, so they cannot fill the memory.
+    const fits = !this.#hasUnread && (followUp !== undefined || this.#ready.hasCapacity(input.length))
+    if (!suspect && (command.delivered || fits)) {
       this.#push(command)
       if (command.persistRequested) this.#toPersist.push(command)
     } else {

@@ -128,7 +128,7 @@ it('the id of a dead letter is reported as pending during its redrive', async ()
   const acknowledged = deferred<void>()
   let [moved, isAcknowledged] = [false, false]
   const ids = new IdStatus({
-    commands: new Map([['thing.put', {} as never]]),
+    commands: new Map([['thing.put', { options: {} } as never]]),
     // Behave like a database server: other sessions see a commit before the owner receives the confirmation.
     home: {
       waitingAmong: async (ids) => new Map(isAcknowledged ? ids.map((id) => [id, { id, known: 'waiting', digest: '' }]) : []),
@@ -162,7 +162,7 @@ describe('an owner that does not know an id while home is unavailable', () => {
     const callers = { isHidden: () => false, hiddenAmong: () => new Set(), closed: null as Error | null }
     const checkOwnership = vi.fn((): Promise<void> => Promise.reject(new HeadraceError('engine-unavailable')))
     const ids = new IdStatus({
-      commands: new Map([['thing.put', {} as never]]),
+      commands: new Map([['thing.put', { options: {} } as never]]),
       home: { waitingAmong: async () => new Map(), outcomes: async () => new Map(), redrive: async () => [] },
       backlog: { has: () => false, isAwaited: () => false, commandLists: [], callers } as never,
       validationQueue: { has: () => false },

@@ -25,6 +25,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { IdStatus } from './id-status.ts'
 import type { Loop } from '../batch-loop.ts'
+import type { FollowUps } from '../follow-ups/follow-ups.ts'
 import type { Backlog } from './backlog.ts'
 
 /**
@@ -45,6 +46,7 @@ export class Redrives {
   readonly #idStatus: Pick<IdStatus, 'redrive'>
   readonly #home: Pick<Home, 'deadLetterBytes'>
   readonly #loop: Pick<Loop, 'betweenBatches'>
+  readonly #followUps: Pick<FollowUps, 'rescheduled'>
   readonly #mutex = new Semaphore(1)
   /**
    * The keys whose parked commands became ready to be applied through a redrive, and were still waiting at the last
@@ -59,7 +61,9 @@ export class Redrives {
     idStatus: Pick<IdStatus, 'redrive'>,
     home: Pick<Home, 'deadLetterBytes'>,
     loop: Pick<Loop, 'betweenBatches'>,
+    followUps: Pick<FollowUps, 'rescheduled'>,
   ) {
+    this.#followUps = followUps
     this.#loop = loop
     this.#home = home
     this.#limits = limits
@@ -125,8 +129,9 @@ export class Redrives {
         return shouldRedrive(deadLetter)
       })
       this.#backlog.admission.deadLettersRemoved(redriven.length)
-      for (const { position, key, known, blocked } of redriven) {
-        if (known === undefined) this.#backlog.deadLetterRedriven(key, bytes.get(position) ?? 0)
+      for (const { position, key, known, blocked, rescheduled } of redriven) {
+        if (rescheduled !== undefined) this.#followUps.rescheduled(rescheduled)
+        else if (known === undefined) this.#backlog.deadLetterRedriven(key, bytes.get(position) ?? 0)
         if (blocked) this.#backlog.unblockKey(key)
       }
       return redriven
@@ -205,6 +210,7 @@ class PageSelector {
       (this.#bytes + input.length) * 2 > waitingBytesMax - admission.bytesInHome * weight
     if (isOverHalf && waiting + this.#selected > 0)
       return `${waiting} commands (${admission.bytesInHome} bytes) are waiting; waitingCommandsMax is ${waitingCommandsMax}, waitingBytesMax ${waitingBytesMax}.`
-    return admission.refusal(input.length)?.message ?? null
+    // The row of a failed follow-up counts toward scheduledMax, so that limit must not keep its dead letter from being redriven.
+    return admission.refusal(input.length, undefined, Number.POSITIVE_INFINITY)?.message ?? null
   }
 }

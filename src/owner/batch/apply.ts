@@ -40,11 +40,13 @@ import {
   postpone,
 } from '../failures/retry-policy.ts'
 import { Outage, type OutageContext } from '../failures/outage.ts'
+import { decideUnapplicable } from '../follow-ups/entry.ts'
 import { reportRetry } from '../diagnostics.ts'
 import { isBatchedWithTables } from './split-into-segments.ts'
 import { UnattributedRejection } from './unhandled-rejections.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import { CommandsFailed, type Failure, HandlerFailed, type BatchInputs, SegmentSplit } from './attempt-state.ts'
+import { CommandsFailed, type Failure } from './commands-failed.ts'
+import { HandlerFailed, type BatchInputs, SegmentSplit } from './attempt-state.ts'
 
 export type ApplyContext = BatchContext &
   OutageContext & {
@@ -90,10 +92,11 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
   context.violations.beginBatch()
   const blocked = new Set<string>()
   const mustWait = ({ entry }: Command): boolean => blocked.has(entry.key) || (origin === 'memory' && context.backlog.isBlocked(entry.key))
-  const crashLimited: RetryDecision[] = []
+  const doomed: RetryDecision[] = []
   for (const command of commands) {
     const error = crashLimitError(command)
-    if (error !== null) crashLimited.push(decideRetry(command, error, context.limits))
+    const retryDecision = decideUnapplicable(command) ?? (error === null ? null : decideRetry(command, error, context.limits))
+    if (retryDecision !== null) doomed.push(retryDecision)
   }
   const clearsSuspects = origin === 'parked-as-suspects'
   const shared: SharedBatchState = {
@@ -105,7 +108,7 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
     clearsSuspects,
     mayDefer: true,
   }
-  await applyPart(shared, withoutFailed(commands, crashLimited), crashLimited, new Outage(context))
+  await applyPart(shared, withoutFailed(commands, doomed), doomed, new Outage(context))
 }
 
 async function applyPart(

@@ -6,19 +6,20 @@
  * - `HandlerFailed` does not identify a command. The batch is split.
  * - A failed command that can be rolled back alone is recorded in `HandlerResults.failed`, and the batch continues.
  */
-import type { Decision, Submitted } from '../../app/command.ts'
+import { type AnyCommand, type Decision, reject, type Submitted } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { checkKey } from '../../cache/options.ts'
 import type { Database } from '../../databases/contract.ts'
 import { unwrapOrmError, type Violation } from '../../databases/failure-contract.ts'
-import type { Batch, StoredEvent, StoredOutcome } from '../../home/contract.ts'
+import type { Batch, StoredOutcome } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
 import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
-import { storedEvents } from './events.ts'
+import type { BatchFollowUps } from '../follow-ups/contract.ts'
+import type { SentMessages } from './sent-messages.ts'
 import { InputSnapshot } from './input-snapshots.ts'
 import type { RetryDecision } from '../failures/retry-policy.ts'
 import type { LockContention } from '../failures/lock-contention.ts'
@@ -31,21 +32,6 @@ import type { ConstraintViolations } from '../failures/constraint-violations.ts'
  * not stalled if it responds to the probe within this time or within a quarter of the handler's timeout.
  */
 const stallProbeMsMin = 100
-
-export interface Failure {
-  readonly command: Command
-  readonly error: unknown
-}
-
-/** Thrown when specific commands of the batch cannot be applied. */
-export class CommandsFailed extends Error {
-  readonly failures: readonly Failure[]
-  constructor(failures: readonly Failure[]) {
-    super('Some commands of the batch failed')
-    this.name = 'CommandsFailed'
-    this.failures = failures
-  }
-}
 
 /** Thrown when a handler has failed and the failing command is not known. `error` may be any error, including a storage error. */
 export class HandlerFailed extends Error {
@@ -67,6 +53,8 @@ export class SegmentSplit extends Error {
 
 export interface HandlerContext {
   readonly limits: Limits
+  readonly commands: ReadonlyMap<string, AnyCommand>
+  readonly followUps: BatchFollowUps
   /** The topics that commands may emit events to. */
   readonly topics: ReadonlySet<string>
   readonly heartbeats: Pick<BatchHeartbeat, 'alive'>
@@ -79,8 +67,7 @@ export interface HandlerContext {
 /** The results that the handlers of a batch have produced. */
 export interface HandlerResults {
   readonly outcomes: Map<Command, StoredOutcome>
-  /** The emitted events in order, for each command that emitted any. */
-  readonly events: Map<Command, readonly StoredEvent[]>
+  readonly sent: SentMessages
   /**
    * The commands that failed individually without failing the batch. Each entry says whether its command is retried or
    * gets its final outcome.
@@ -132,10 +119,7 @@ export interface Segment {
 }
 
 export function segmentOf(attempt: AttemptState, candidates: readonly Command[]): Segment {
-  const commands =
-    attempt.waitingKeys.size === 0 && attempt.deferred === null
-      ? candidates
-      : candidates.filter((command) => !deferIfKeyWaits(attempt, command))
+  const commands = candidates.filter((command) => !skipIfHeldBack(attempt, command))
   const options = commands[0]?.definition?.options
   const databases: Record<string, Database> = {}
   for (const [name, handle] of Object.entries(options?.databases ?? {})) databases[name] = attempt.batch.database(handle.name)
@@ -176,14 +160,30 @@ export function handleViolation(attempt: AttemptState, command: Command, violati
 }
 
 /**
- * Holds back a command and returns true if an earlier command of its key has failed and blocks the key, or was
- * deferred. A command must never overtake an earlier command of its key.
+ * Returns true if a command must not run now. That is the case if an earlier command of its key has failed and blocks
+ * the key, or was deferred, because a command must never overtake an earlier command of its key. It is also the case
+ * for a cancelled follow-up. Call it right before the command runs.
  */
-export function deferIfKeyWaits({ waitingKeys, deferred, results }: AttemptState, command: Command): boolean {
-  if (waitingKeys.has(command.entry.key)) results.keyBlocked.push(command)
+export function skipIfHeldBack(attempt: AttemptState, command: Command): boolean {
+  const { waitingKeys, deferred, results } = attempt
+  if (waitingKeys.size > 0 && waitingKeys.has(command.entry.key)) results.keyBlocked.push(command)
   else if (deferred?.keys.has(command.entry.key) === true) deferred.commands.push(command)
-  else return false
+  else return rejectIfCancelled(attempt, command)
   return true
+}
+
+/** Rejects a follow-up that an earlier commit, or a command that ran before it in this batch, has cancelled or replaced. */
+export function rejectIfCancelled({ followUps, results, limits }: AttemptState, command: Command): boolean {
+  const name = command.entry.followUp?.name
+  if (name === undefined || !(followUps.isCancelled(command) || results.sent.cancels(name))) return false
+  results.outcomes.set(command, outcomeOf(command.entry, reject('cancelled'), limits.resultBytesMax))
+  return true
+}
+
+/** Removes what has been recorded for a command whose changes were rolled back. */
+export function discardResult({ results }: AttemptState, command: Command): void {
+  results.outcomes.delete(command)
+  results.sent.discard(command)
 }
 
 export function inputForHandler({ revalidated, snapshots }: BatchInputs, command: Command): ValidatedInput {
@@ -195,8 +195,11 @@ export function inputForHandler({ revalidated, snapshots }: BatchInputs, command
 }
 
 export function submittedOf({ entry }: Command, { value, caller }: ValidatedInput): Submitted<unknown> {
-  const { id, key, tenant, position, acceptedAt } = entry
-  return { input: value, id: callerId(id), key, tenant, caller, position, acceptedAt }
+  const { id, key, tenant, position, acceptedAt, followUp } = entry
+  const submitted = { input: value, id: callerId(id), key, tenant, caller, position, acceptedAt }
+  if (followUp === undefined) return submitted
+  const { dueAt, performed } = followUp
+  return Object.assign(submitted, { dueAt, performed: performed === undefined ? undefined : (JSON.parse(performed) as unknown) })
 }
 
 export async function callHandler<T>(
@@ -236,22 +239,22 @@ export function recordFailure({ results, waitingKeys }: AttemptState, retryDecis
 }
 
 /**
- * Records the outcome, the invalidated cache keys and the events of a command that its handler has accepted or
- * rejected. Throws 'result-invalid', 'cache-key-invalid', 'topic-unknown' or 'message-invalid'.
+ * Records the outcome, the invalidated cache keys, the events and the follow-ups of a command that its handler has
+ * accepted or rejected. Throws 'result-invalid', 'cache-key-invalid', or an error of `SentMessages.add`.
  */
 export function recordDecision(
-  { results, limits, topics }: AttemptState,
+  { results, limits }: AttemptState,
   command: Command,
   submitted: Submitted<unknown>,
   decision: Decision,
 ): void {
   results.outcomes.set(command, outcomeOf(command.entry, decision, limits.resultBytesMax))
   if (!decision.accepted) return
-  const { invalidates, events } = decision
+  const { invalidates } = decision
   const invalidatesOf = command.definition?.options.invalidates
   if (invalidatesOf !== undefined) recordInvalidated(results, invalidatesOf(submitted.input as never, submitted as never))
   if (invalidates !== undefined) recordInvalidated(results, invalidates)
-  if (events !== undefined && events.length !== 0) results.events.set(command, storedEvents(command.entry, events, topics))
+  results.sent.add(command, decision)
 }
 
 /**

@@ -22,11 +22,13 @@ import type { Callers } from '../backlog/waiting-callers.ts'
 import type { Command } from '../command.ts'
 import { callHandlers } from './handlers.ts'
 import { isStorageError, isRowLocked, type RetryDecision, postpone } from '../failures/retry-policy.ts'
+import type { BatchEffects, PreparedChanges } from '../follow-ups/contract.ts'
 import type { LogRecord } from '../command-log/lane-progress.ts'
 import { isBatchedWithTables, segmentsOf } from './split-into-segments.ts'
 import type { Stalls } from '../health/stall-tracker.ts'
 import { trackRejections } from './unhandled-rejections.ts'
-import { CommandsFailed, type Failure, type HandlerContext, type BatchInputs, type HandlerResults } from './attempt-state.ts'
+import { CommandsFailed, type Failure } from './commands-failed.ts'
+import type { HandlerContext, BatchInputs, HandlerResults } from './attempt-state.ts'
 
 /** The commands and options for one attempt of a batch. */
 export interface BatchPlan {
@@ -80,6 +82,8 @@ export interface BatchResult {
   readonly invalidated: ReadonlySet<string>
   /** The number of events that the batch has stored for publishing. */
   readonly events: number
+  /** The changes to the follow-ups that the batch has committed. The caller must call their `committed` method. */
+  readonly followUps: PreparedChanges | null
   readonly committed: Committed
   readonly times: Readonly<HandlerResults['times']> & { readonly commitMs: number }
 }
@@ -125,6 +129,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const inputs = await inputsOf(context, fresh, plan.snapshots)
     if (contention.isActive) await contention.beforeHandlers(batch, fresh)
     const results = await trackRejections(() => callHandlers(context, batch, segmentsOf(fresh), inputs, mayDefer, plan.mayDefer === false))
+    if (results.sent.isUsed) await results.sent.verify()
     if (contention.isActive) await contention.afterHandlers(batch)
     callers.committing = fresh
     heartbeats.waitsForDisk()
@@ -145,7 +150,9 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
 
     context.stalls.enterPhase('commit')
     const commitStartedAt = performance.now()
-    const record = recordOf(context.backlog.position, plan, { results, outcomes, parked: [...parked.values()], retryDecisions })
+    const attempt = { results, outcomes, parked: [...parked.values()], retryDecisions }
+    const followUps = context.followUps.prepare(effectsOf(plan, attempt))
+    const record = recordOf(context.backlog.position, plan, attempt, followUps?.changes)
     // Do not advance the log's read position yet past a command whose id already had an outcome. It may be a different command
     // that wrongly reuses the id, and that is detected only later, when its caller gets the reply.
     const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
@@ -174,6 +181,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
       retryDecisions,
       invalidated: results.invalidated,
       events: record.events.length,
+      followUps,
       committed,
       times: { commitMs: performance.now() - commitStartedAt, ...results.times },
     }
@@ -311,10 +319,23 @@ interface AttemptResults {
   readonly retryDecisions: readonly RetryDecision[]
 }
 
+function effectsOf(
+  { ready, keyBlocked, toPostpone, failed }: BatchPlan,
+  { results, parked, retryDecisions }: AttemptResults,
+): BatchEffects {
+  const stored = new Map(parked.map(({ command, entry }) => [command, entry]))
+  for (const { command, entry, deadLetter } of retryDecisions) if (deadLetter !== null) stored.set(command, entry)
+  const finished: Entry[] = []
+  for (const commands of [ready, keyBlocked, toPostpone, failed.map(({ command }) => command)])
+    for (const command of commands) if (command.entry.followUp !== undefined && !stored.has(command)) finished.push(command.entry)
+  return { sends: results.sent.sends(), finished, stored: [...stored.values()] }
+}
+
 function recordOf(
   position: number,
   { clearsSuspects = false }: BatchPlan,
   { results, outcomes, parked, retryDecisions }: AttemptResults,
+  followUps: BatchRecord['followUps'],
 ): BatchRecord {
   const done: number[] = []
   for (const decided of [results.outcomes, outcomes])
@@ -327,7 +348,8 @@ function recordOf(
     parked: parked.filter(({ command, entry }) => clearsSuspects || !command.parked || command.entry !== entry).map(({ entry }) => entry),
     blocked: retryDecisions.filter(({ blocks }) => blocks).map(({ entry, retryAt }) => ({ key: entry.key, retryAt })),
     dead: retryDecisions.flatMap(({ deadLetter }) => (deadLetter === null ? [] : [deadLetter])),
-    events: results.events.size === 0 ? [] : [...results.events.values()].flat(),
+    events: results.sent.events(),
+    followUps,
     stale: results.invalidated.size === 0 ? [] : [...results.invalidated],
   }
 }

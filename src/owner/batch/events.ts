@@ -10,24 +10,32 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Entry, StoredEvent } from '../../home/contract.ts'
 import { messageBytesLimit } from '../../queue/contract.ts'
 import { newMessage } from '../../queue/message.ts'
-import { digestOf } from '../../std/hash.ts'
+import { derivedIdPrefix } from '../outcome.ts'
 import type { EmittedEvent } from '../../app/command.ts'
 
-/** The maximum number of events that one command may emit. */
-const eventsPerCommandMax = 100
+/** The approximate stored size of an event without its key, its headers and its body, in bytes. */
+const overheadBytes = 100
 
 const eventNames = ['topic', 'message', 'key', 'headers']
 
 /**
- * Validates the events of a command and converts them to their stored form. Throws 'option-unknown', 'topic-unknown',
- * 'message-invalid' or 'message-too-large'.
+ * Validates the events of a command and converts them to their stored form. The conversion ends early once their size
+ * exceeds `bytesMax`. Throws 'option-unknown', 'topic-unknown', 'message-invalid' or 'message-too-large'.
  */
-export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], topics: ReadonlySet<string>): StoredEvent[] {
-  const { command, id: scoped, traceparent } = entry
-  if (!Array.isArray(emitted) || emitted.length > eventsPerCommandMax)
-    throw new HeadraceError('message-invalid', `Command '${command}' must emit a list of at most ${eventsPerCommandMax} events.`)
+export function storedEvents(
+  entry: Entry,
+  emitted: readonly EmittedEvent[],
+  topics: ReadonlySet<string>,
+  bytesMax: number,
+): { readonly events: readonly StoredEvent[]; readonly bytes: number } {
+  const { command, traceparent } = entry
+  if (!Array.isArray(emitted)) throw new HeadraceError('message-invalid', `Command '${command}' must emit a list of events.`)
   const now = Date.now()
-  return emitted.map((event: EmittedEvent, index) => {
+  const idPrefix = emitted.length === 0 ? '' : derivedIdPrefix(entry)
+  const events: StoredEvent[] = []
+  let bytes = 0
+  for (const [index, event] of (emitted as readonly EmittedEvent[]).entries()) {
+    if (bytes > bytesMax) break
     checkNames('An emitted event', event, eventNames)
     const { topic, message, key = entry.key, headers: eventHeaders = {} } = event
     const headers = traceparent === undefined ? eventHeaders : { traceparent, ...eventHeaders }
@@ -36,8 +44,11 @@ export function storedEvents(entry: Entry, emitted: readonly EmittedEvent[], top
         'topic-unknown',
         `Command '${command}' emits to the topic ${JSON.stringify(topic)}, which the app does not declare. Add the topic to events.topics of defineApp.`,
       )
-    const id = `${digestOf(scoped)}.${index}`
+    const id = `${idPrefix}.${index}`
     const { body } = newMessage(message, { key, id, headers }, { partitions: 1 }, messageBytesLimit, now)
-    return { topic, key, id, headers: JSON.stringify(headers), body, at: now }
-  })
+    const stored = { topic, key, id, headers: JSON.stringify(headers), body, at: now }
+    bytes += overheadBytes + Buffer.byteLength(key) + Buffer.byteLength(stored.headers) + Buffer.byteLength(body)
+    events.push(stored)
+  }
+  return { events, bytes }
 }

@@ -15,6 +15,7 @@ import type { Batch } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isInstance } from '../../std/errors/thrown-values.ts'
 import type { Command } from '../command.ts'
+import { CommandsFailed } from './commands-failed.ts'
 import { validateDecision } from './validate-handler-result.ts'
 import { createClosableHandles } from './closable-database-handles.ts'
 import { type InputSnapshot, withBorrowedInputs } from './input-snapshots.ts'
@@ -22,24 +23,26 @@ import { conflictIn, isStorageError, decideRetry } from '../failures/retry-polic
 import { callerId } from '../outcome.ts'
 import { impureRejections, snapshotState } from './rejection-mutation-check.ts'
 import { runInSavepoints } from './run-in-savepoints.ts'
+import { SentMessages } from './sent-messages.ts'
 import { segmentsInOrder } from './split-into-segments.ts'
 import { applyTables } from '../tables/apply.ts'
 import { halvesOf, splitAtViolation, readsSnapshot } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
-  CommandsFailed,
   callHandler,
+  discardResult,
   endScope,
   type HandlerContext,
   HandlerFailed,
   type BatchInputs,
   recordDecision,
   recordFailure,
+  rejectIfCancelled,
   type Segment,
   segmentOf,
   SegmentSplit,
   handleViolation,
-  deferIfKeyWaits,
+  skipIfHeldBack,
   submittedOf,
   type HandlerResults,
 } from './attempt-state.ts'
@@ -47,16 +50,17 @@ import {
 type LoadDecideSave = BatchHandlers<unknown, Handles, unknown, Decision>
 
 export async function callHandlers(
-  { limits, topics, heartbeats, violations, contention, schemas, costs }: HandlerContext,
+  context: HandlerContext,
   batch: Batch,
   segments: readonly (readonly Command[])[],
   inputs: BatchInputs,
   mayDefer: boolean,
   isRetry: boolean,
 ): Promise<HandlerResults> {
+  const { limits, commands, followUps, topics, heartbeats, violations, contention, schemas, costs } = context
   const results: HandlerResults = {
     outcomes: new Map(),
-    events: new Map(),
+    sent: new SentMessages(context),
     failed: [],
     keyBlocked: [],
     invalidated: new Set(),
@@ -64,6 +68,8 @@ export async function callHandlers(
   }
   const attempt: AttemptState = {
     limits,
+    commands,
+    followUps,
     topics,
     heartbeats,
     violations,
@@ -82,14 +88,14 @@ export async function callHandlers(
   }
   costs.start(batch, segments)
   try {
-    for (let commands = nextSegment(attempt); commands !== undefined; commands = nextSegment(attempt)) {
+    for (let segment = nextSegment(attempt); segment !== undefined; segment = nextSegment(attempt)) {
       // A handler has swallowed a database error. Stop here. Otherwise the error would be blamed on the command in the next
       // savepoint, and the batch would continue with the earlier handler's work half done.
       if (batch.failure !== null) throw new HandlerFailed(batch.failure)
       try {
-        await (commands[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(attempt, commands)
+        await (segment[0]?.definition?.options.tables === undefined ? applySegment : applyTables)(attempt, segment)
       } finally {
-        costs.charge(commands)
+        costs.charge(segment)
       }
     }
   } finally {
@@ -149,7 +155,7 @@ async function decideInParts(
   handlers: LoadDecideSave,
   expected: SegmentFailure | null,
 ): Promise<boolean> {
-  const commands = candidates.filter((command) => !deferIfKeyWaits(attempt, command))
+  const commands = candidates.filter((command) => !skipIfHeldBack(attempt, command))
   const [first] = commands
   if (first === undefined) return true
   const segmentFailure = (commands.length > 1 ? expected : null) ?? (await decideOrUndo(attempt, segmentOf(attempt, commands), handlers))
@@ -185,7 +191,7 @@ async function decideInParts(
  * whole segment has been rolled back. Any other failure is thrown and aborts the batch.
  */
 async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: LoadDecideSave): Promise<SegmentFailure | null> {
-  const { batch, results } = attempt
+  const { batch } = attempt
   const { commands } = segment
   await batch.savepoint()
   const handles = createClosableHandles(segment.databases)
@@ -199,10 +205,7 @@ async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: L
     if (violation === null ? !canUndo(attempt, error) : readsSnapshot(commands[0] as Command)) throw error
     handles.close()
     await batch.rollbackToSavepoint()
-    for (const command of commands) {
-      results.outcomes.delete(command)
-      results.events.delete(command)
-    }
+    for (const command of commands) discardResult(attempt, command)
     if (violation !== null) return { violation }
     const [failure] = isInstance(error, CommandsFailed) ? error.failures : []
     if (failure !== undefined) return { violation, error: failure.error, culprit: failure.command }
@@ -254,7 +257,10 @@ function decideAll(
   const before = snapshotState(state)
   const accepted: Applied<unknown, never>[] = []
   const acceptedFlags: boolean[] = []
+  const decided: Command[] = []
   commands.forEach((command, index) => {
+    if (rejectIfCancelled(attempt, command)) return
+    decided.push(command)
     const submission = submitted[index] as Submitted<unknown>
     try {
       const decision = validateDecision(command.entry.command, handlers.decide(state, submission.input, submission))
@@ -270,15 +276,13 @@ function decideAll(
   if (before === null) return accepted
   const impure = withBorrowedInputs((lend) =>
     impureRejections(before, state, acceptedFlags, (copy, index) => {
-      const command = commands[index] as Command
+      const command = decided[index] as Command
       const submission = submittedOf(command, lend(attempt.inputs.snapshots.get(command) as InputSnapshot))
       return handlers.decide(copy, submission.input, submission).accepted
     }),
   )
   if (impure.length === 0) return accepted
-  throw new CommandsFailed(
-    impure.map((index) => ({ command: commands[index] as Command, error: impurityError(commands[index] as Command) })),
-  )
+  throw new CommandsFailed(impure.map((index) => ({ command: decided[index] as Command, error: impurityError(decided[index] as Command) })))
 }
 
 function impurityError({ entry }: Command): HeadraceError {

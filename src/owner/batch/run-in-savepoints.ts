@@ -3,20 +3,21 @@ import type { Decision, Handles, RunHandler, Submitted } from '../../app/command
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { unwrapOrmError, violationOf } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { CommandsFailed } from './commands-failed.ts'
 import { validateDecision } from './validate-handler-result.ts'
 import { type ClosableHandles, createClosableHandles } from './closable-database-handles.ts'
 import { isStorageError, isRowLocked, decideRetry, postpone } from '../failures/retry-policy.ts'
 import { readsSnapshot } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
-  CommandsFailed,
+  discardResult,
   endScope,
   recordDecision,
   recordFailure,
   type Segment,
   segmentOf,
   handleViolation,
-  deferIfKeyWaits,
+  skipIfHeldBack,
   externalTimeoutCause,
 } from './attempt-state.ts'
 
@@ -35,7 +36,7 @@ export async function runInSavepoints(
     handles = null
   }
   for (const [index, command] of commands.entries()) {
-    if (deferIfKeyWaits(attempt, command)) continue
+    if (skipIfHeldBack(attempt, command)) continue
     attempt.heartbeats.alive(timeoutMs)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, [command])
     await batch.savepoint()
@@ -68,8 +69,7 @@ export async function runInSavepoints(
       if (violation !== null && readsSnapshot(command)) throw error
       const isLocked = isRowLocked(batch.failure)
       await batch.rollbackToSavepoint()
-      results.outcomes.delete(command)
-      results.events.delete(command)
+      discardResult(attempt, command)
       if (violation === null) recordFailure(attempt, isLocked ? postpone(command, limits) : decideRetry(command, error, limits))
       else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), { run })
     }

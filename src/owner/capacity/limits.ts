@@ -97,6 +97,12 @@ export const capacityLimits: readonly CapacityLimit[] = [
     measure: ({ admission, limits }) => backlogUsage(admission.events, limits.eventsMax),
   },
   {
+    name: 'scheduledMax',
+    check: 'room-follow-ups',
+    remedy: 'See which follow-ups are waiting (headrace scheduled ls). If they are intended, raise scheduledMax.',
+    measure: ({ admission }) => backlogUsage(admission.followUps, admission.scheduledMax),
+  },
+  {
     name: 'deadEventsMax',
     check: 'room-dead-events',
     remedy: 'Remove the cause (headrace dlq ls --events), then redrive or drop the events; or raise deadEventsMax.',

@@ -124,6 +124,7 @@ test.each([
   ['inQueue', 'waitingCommandsMax', 'room-commands', 0.5],
   ['bytesInHome', 'waitingBytesMax', 'room-bytes', 0.5],
   ['events', 'eventsMax', 'room-events', 0.5],
+  ['followUps', 'scheduledMax', 'room-follow-ups', 0.5],
   ['deadEvents', 'deadEventsMax', 'room-dead-events', 0.5],
 ] as const)('reports %s near %s as a problem before any command is refused, and does not flap', async (count, limit, check, from) => {
   const { load, near, firstFinding, watch } = watched()

@@ -49,6 +49,7 @@ export interface OutageContext {
   readonly stalls: Stalls
   /** True if commands arrive through a command queue. */
   readonly hasQueue: boolean
+  readonly followUps: { hasWork(): boolean }
   /**
    * For each unavailable database whose retries are exhausted, the last time that its commands were refused or
    * postponed, on the monotonic clock.
@@ -193,16 +194,16 @@ export class Outage {
 
   /**
    * Returns 'yes' if a command that does not use this database is waiting in memory, and 'perhaps' if such a command
-   * may be waiting in home or in the queue.
+   * may be waiting in home, in the queue or among the follow-ups.
    */
   #areOthersWaiting(database: string): 'yes' | 'perhaps' | 'no' {
-    const { definition, backlog, hasQueue } = this.#context
+    const { definition, backlog, hasQueue, followUps } = this.#context
     const others = new Set([...definition.commands.values()].filter((each) => !usesDatabase(each, database)))
     if (others.size === 0) return 'no'
     for (const commands of backlog.commandLists)
       for (const { stage, definition: commandDefinition } of commands)
         if ((stage === 'ready' || stage === 'batch') && commandDefinition !== null && others.has(commandDefinition)) return 'yes'
-    return backlog.hasMore || hasQueue ? 'perhaps' : 'no'
+    return backlog.hasMore || hasQueue || followUps.hasWork() ? 'perhaps' : 'no'
   }
 
   /**

@@ -24,7 +24,7 @@ import type { Command } from '../command.ts'
 
 export const retriesDefault = 3
 /** How long after its acceptance a command may wait for a node whose app defines that command, in milliseconds. */
-const unknownMsMax = 3_600_000
+export const unknownMsMax = 3_600_000
 /** How often the owner process may be killed externally while a command runs alone, before that command is considered the cause. */
 export const killsMax = 10
 /** The maximum length of the error message that a dead letter stores, in characters. */
@@ -40,6 +40,8 @@ const permanentCodes: readonly ErrorCode[] = [
   'decide-impure',
   'decide-invalid',
   'result-invalid',
+  'follow-up-invalid',
+  'send-too-large',
   'cache-key-invalid',
   'statement-refused',
   'table-without-key',
@@ -159,14 +161,14 @@ export function decideRetry(command: Command, error: unknown, limits: Pick<Limit
   return toDeadLetter(command, entry, error)
 }
 
-function failureOf(error: unknown): { readonly code: ErrorCode; readonly message: string } {
+export function failureOf(error: unknown): { readonly code: ErrorCode; readonly message: string } {
   return { code: HeadraceError.is(error) ? error.code : 'handler-failed', message: errorMessage(error, messageMax) }
 }
 
 /** Turns a failed command into a dead letter. `entry.attempts` must already include the last attempt. */
-export function toDeadLetter(command: Command, entry: Entry, error: unknown): RetryDecision {
+export function toDeadLetter(command: Command, entry: Entry, error: unknown, mayBlock = true): RetryDecision {
   const { code, message } = failureOf(error)
-  const blocks = command.definition?.options.onDeadLetter === 'block'
+  const blocks = mayBlock && command.definition?.options.onDeadLetter === 'block'
   const { suspect: _, ...fields } = entry
   const deadLetter = { ...fields, code, message, diedAt: Date.now(), blocks }
   return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), deadLetter }

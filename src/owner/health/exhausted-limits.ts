@@ -56,6 +56,7 @@ export class ExhaustedLimits {
     const { waitingCommandsMax, waitingBytesMax, eventsMax } = this.#limits
     if (inHome + inQueue >= waitingCommandsMax) return 'waitingCommandsMax'
     if (bytesInHome + smallInputBytes > waitingBytesMax) return 'waitingBytesMax'
+    if (this.#admission.followUps >= this.#admission.scheduledMax) return 'scheduledMax'
     return events >= eventsMax ? 'eventsMax' : null
   }
 }

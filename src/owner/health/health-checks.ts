@@ -11,6 +11,8 @@ import { type ProbeResult, type Finding, finding, quotedCharactersMax, asSentenc
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import { costFindings } from '../costs/cost-diagnostics.ts'
 import type { CostHistory } from '../costs/recent-command-costs.ts'
+import type { FollowUpInspection } from '../follow-ups/inspect.ts'
+import { followUpProblems } from './follow-up-diagnostics.ts'
 import { findLockHolders } from './database-probes.ts'
 import type { BlockedTopic } from '../../queue/outbox/relay.ts'
 import type { WriteHealth } from './write-health.ts'
@@ -52,6 +54,7 @@ export interface HealthCheckSources {
   readonly capacity: Pick<CapacityMonitor, 'detect' | 'sustainableRateFinding'>
   readonly writeHealth: Pick<WriteHealth, 'diskFullError' | 'unavailableServers'>
   readonly relay: Pick<EventRelay, 'held'>
+  readonly followUps: Pick<FollowUpInspection, 'metrics'>
   readonly log?: Pick<CommandLog, 'problem'> | null
 }
 
@@ -124,7 +127,8 @@ export class HealthChecks {
 
     const recent = tenants.read(namedMax)
     if (recent.refused >= floodRefusalsMin) report('tenants', () => [tenantsFinding(recent)])
-    return [...problems, ...this.#sources.capacity.detect()]
+    const { capacity, followUps, commands } = this.#sources
+    return [...problems, ...capacity.detect(), ...followUpProblems(followUps.metrics, commands)]
   }
 
   async #currentWorkFinding({ phase, phaseMs, ms, commands, failure }: CurrentWork): Promise<Finding> {

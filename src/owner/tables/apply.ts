@@ -14,13 +14,14 @@ import { splitAtViolation } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
   callHandler,
+  discardResult,
   endScope,
   inputForHandler,
   recordDecision,
   recordFailure,
   segmentOf,
   handleViolation,
-  deferIfKeyWaits,
+  skipIfHeldBack,
   submittedOf,
 } from '../batch/attempt-state.ts'
 import { runDirectly } from './unbatched-access.ts'
@@ -31,7 +32,7 @@ import { TableSegment } from './speculative-executor.ts'
 
 export async function applyTables(attempt: AttemptState, candidates: readonly Command[]): Promise<void> {
   const { batch, violations, contention, schemas } = attempt
-  const commands = candidates.filter((command) => !deferIfKeyWaits(attempt, command))
+  const commands = candidates.filter((command) => !skipIfHeldBack(attempt, command))
   const [first] = commands
   if (first === undefined) return
   const isAlone = (command: Command): boolean => !isBatchedWithTables(command) || attempt.runsAlone.has(command.entry.command)
@@ -105,11 +106,6 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
   }
 }
 
-function discardResult({ results }: AttemptState, command: Command): void {
-  results.outcomes.delete(command)
-  results.events.delete(command)
-}
-
 /**
  * Applies the commands with shared reads and writes. If `mayDefer` is true and no other group of commands follows in
  * the batch, the last writes are sent together with the commit.
@@ -126,7 +122,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     timeoutMsOf,
     roundTrip,
     checkDeferred: async () => batch.endScope?.(false),
-    skips: (command) => deferIfKeyWaits(attempt, command),
+    skips: (command) => skipIfHeldBack(attempt, command),
     mustRunAlone: ({ entry }, fallback) => attempt.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(attempt, command, run),
     heartbeat: () => heartbeats.alive(timeoutMs),
@@ -134,6 +130,8 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
       const { command } = run
       const tables = tablesOf(layout.bindingsOf(definitionOf(command)), run)
       run.submitted = submittedOf(command, inputForHandler(attempt.inputs, command))
+      if (command.entry.followUp !== undefined)
+        return handlerOf(command)(Object.assign({ tables, databases: noDatabases, signal }, run.submitted))
       // The fields are listed explicitly, because an object spread with additional fields is slow on Node 20.
       const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
       return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })

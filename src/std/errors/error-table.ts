@@ -156,6 +156,36 @@ export const errorTable = Object.freeze({
   ),
   'decide-invalid': entry(500, false, 'decide() did not return a decision', 'Return accept(…) or reject(…), not a promise.'),
   'result-invalid': entry(500, false, 'The result cannot be stored as JSON', 'Return plain data that is smaller than resultBytesMax.'),
+  'follow-up-invalid': entry(
+    500,
+    false,
+    'A command sent an invalid follow-up',
+    'Correct the input, the time or the name that the dead letter mentions, then run headrace dlq redrive.',
+  ),
+  'follow-up-cycle': entry(
+    500,
+    false,
+    'Too many follow-ups have sent each other without a delay',
+    'End the cycle, or give one of its follow-ups an afterMs.',
+  ),
+  'send-too-large': entry(
+    500,
+    false,
+    'A command sent too many follow-ups or events',
+    'Send a part of them, with a follow-up that sends the rest, or raise sendBytesMax.',
+  ),
+  'perform-failed': entry(
+    500,
+    false,
+    'perform() failed in every attempt',
+    'Check the service that it calls, then run headrace dlq redrive.',
+  ),
+  'perform-died': entry(
+    500,
+    false,
+    'perform() ended the process that ran it',
+    "See the node's log, fix perform, then run headrace dlq redrive.",
+  ),
   'table-invalid': entry(
     500,
     false,
@@ -528,6 +558,8 @@ export const errorTable = Object.freeze({
     "Send the admin token. If the node has no token, call from the node's machine and send the key named in the message.",
   ),
   'dead-letter-unknown': entry(404, false, 'There is no such dead letter', 'List the dead letters: headrace dlq ls.'),
+  'follow-up-unknown': entry(404, false, 'There is no such follow-up', 'List the follow-ups: headrace scheduled ls.'),
+  'follow-up-started': entry(409, false, 'The follow-up can no longer be cancelled', 'Wait for its outcome, and undo it with a command.'),
   'link-broken': entry(
     500,
     true,

@@ -78,7 +78,7 @@ const servers = {
 
 /** Returns a URL whose search path is the schema that contains these tables, because most migration steps do not name a schema. */
 async function inSchemaOf(tables: Tables, url: string): Promise<string> {
-  const [row] = await runSql(url, `select schemaname from pg_tables where tablename = '${bare(lastTable(tables))}'`)
+  const [row] = await runSql(url, `select schemaname from pg_tables where tablename = any('{${namesIn(tables).map(bare)}}')`)
   const scoped = new URL(url)
   scoped.searchParams.set('options', `-csearch_path=${row?.['schemaname'] ?? 'public'}`)
   return scoped.href

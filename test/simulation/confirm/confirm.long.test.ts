@@ -20,7 +20,8 @@ const run = promisify(execFile)
 
 /** The tables of the simulated app, as defined in `app.ts`. */
 const tables = `create table counter (name text primary key, n bigint);
-create table step (id text, name text, n bigint, position bigint)`
+create table step (id text, name text, n bigint, position bigint);
+create table effect (run bigint)`
 
 async function recordHistory(...options: readonly string[]) {
   const folder = mkdtempSync(path.join(tmpdir(), 'headrace-history-'))
@@ -55,6 +56,7 @@ const histories = [
   ['file-and-server', 'none', 3],
   ['one-server', 'queue', 30],
   ['one-server', 'events', 32],
+  ['one-server', 'follow-ups', 4],
 ] as const
 
 test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(

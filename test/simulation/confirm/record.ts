@@ -6,7 +6,8 @@ import type { Layout } from '../databases.ts'
 import { installSimulatedGlobals } from '../globals.ts'
 import type { SessionEvent } from '../postgres/session-event.ts'
 
-for (const module of ['pg', '../../../dist/home/postgres/cluster.js', '../../../dist/home/postgres/start.js']) await import(module)
+for (const module of ['pg', 'croner', '../../../dist/home/postgres/cluster.js', '../../../dist/home/postgres/start.js'])
+  await import(module)
 const [file = '', seed, layout, component] = process.argv.slice(2)
 installSimulatedGlobals()
 const { history } = await import('../history.ts')

@@ -18,8 +18,8 @@ export interface SimulationContext {
   readonly servers: readonly Postgres[]
   /** Returns the rows of one of the app's tables, whether the table is on a server or in a SQLite file. */
   readonly rowsOf: (database: 'counters' | 'steps', table: string) => Rows
-  /** Returns the waiting commands that are stored in home. */
-  readonly backlog: () => Rows
+  /** Returns the rows of one of Headrace's own tables in home. */
+  readonly homeRows: (table: string) => Rows
   /** The servers for queues and sagas, and the programs that use them. Most simulation runs have none. */
   readonly components: readonly Component[]
   /** A simulated process that belongs to no host. It runs the events that no fault may affect. */

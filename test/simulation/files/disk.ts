@@ -6,7 +6,7 @@
  * Only WAL files are truncated. SQLite writes to the main database file only in checkpoints, and it syncs these writes
  * before it relies on them.
  */
-import {
+import fs, {
   closeSync,
   copyFileSync,
   existsSync,
@@ -19,6 +19,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { type Process, world } from '../world.ts'
@@ -39,6 +40,14 @@ const root = mkdtempSync(path.join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(
 process.on('exit', () => rmSync(root, { recursive: true, force: true }))
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(2))
 let folders = 0
+
+// All folders stand for the same place on a disk. If their files had different real paths, each owner would take home for a moved
+// copy, and would not call `perform`.
+const { realpathSync } = fs
+const stablePath = (file: string): string =>
+  String(file).startsWith(root) && file.endsWith('.sqlite') ? path.join(root, path.basename(file)) : realpathSync(file)
+Object.assign(fs, { realpathSync: Object.assign(stablePath, { native: realpathSync.native }) })
+syncBuiltinESMExports()
 
 function newFolder(): string {
   folders += 1

@@ -168,19 +168,23 @@ register(
   nonBlocking((session) => {
     const waiting = commands(session)
     const events = session.all('headrace_event')
-    return rowsOf('waiting:int waitingBytes:int parked:int blockedKeys:int dead:int events:int deadEvents:int lastEvent:int', [
-      {
-        waiting: waiting.length,
-        waitingBytes: waiting.reduce((sum, { units }) => sum + Number(units), 0),
-        parked: waiting.filter(({ parked }) => parked).length,
-        blockedKeys: session.all('headrace_blocked_key').length,
-        dead: session.all('headrace_dead_letter').length,
-        events: events.length,
-        // There are no dead events, because every event in the simulation can be published.
-        deadEvents: 0,
-        lastEvent: events.reduce((last, { n }) => Math.max(last, Number(n)), 0),
-      },
-    ])
+    return rowsOf(
+      'waiting:int waitingBytes:int parked:int blockedKeys:int dead:int followUps:int events:int deadEvents:int lastEvent:int',
+      [
+        {
+          waiting: waiting.length,
+          waitingBytes: waiting.reduce((sum, { units }) => sum + Number(units), 0),
+          parked: waiting.filter(({ parked }) => parked).length,
+          blockedKeys: session.all('headrace_blocked_key').length,
+          dead: session.all('headrace_dead_letter').length,
+          followUps: session.all('headrace_follow_up').length,
+          events: events.length,
+          // There are no dead events, because every event in the simulation can be published.
+          deadEvents: 0,
+          lastEvent: events.reduce((last, { n }) => Math.max(last, Number(n)), 0),
+        },
+      ],
+    )
   }),
 )
 register(

@@ -3,6 +3,7 @@
  * batches have invalidated.
  */
 import * as home from '../../../dist/home/postgres/statements.js'
+import type { Session } from './contract.ts'
 import { nonBlocking, commandTag, register, rowsOf, toInteger } from './statement.ts'
 import { parseArray, type Row } from './wire.ts'
 
@@ -50,6 +51,11 @@ register(
   }),
 )
 
+const deadLettersOf = (session: Session): Row[] =>
+  session.all('headrace_dead_letter').sort((a, b) => Number(a['position']) - Number(b['position']))
+const deadLettersAt = (session: Session, positions: string | null | undefined): Row[] =>
+  deadLettersOf(session).filter(({ position }) => parseArray(positions).includes(String(position)))
+
 register(home.insertDeadLetters([]), function* (session, [positions, keys, blocks, deadLetters]) {
   const [keyOf, blocksOf, deadLetterOf] = [parseArray(keys), parseArray(blocks), parseArray(deadLetters)]
   for (const [i, position] of parseArray(positions).map(Number).entries()) {
@@ -61,7 +67,7 @@ register(home.insertDeadLetters([]), function* (session, [positions, keys, block
 register(
   home.deadLetters(0, 0),
   nonBlocking((session, [after, limit]) => {
-    const deadLetters = session.all('headrace_dead_letter').filter(({ position }) => Number(position) > Number(after))
+    const deadLetters = deadLettersOf(session).filter(({ position }) => Number(position) > Number(after))
     return rowsOf('letter:text', deadLetters.slice(0, Number(limit)))
   }),
 )
@@ -72,6 +78,32 @@ register(
     return rowsOf('letter:text', row === undefined ? [] : [row])
   }),
 )
+register(
+  home.deadLettersAt([]),
+  nonBlocking((session, [positions]) => rowsOf('letter:text', deadLettersAt(session, positions))),
+)
+register(
+  home.deadLetterBytes([]),
+  nonBlocking((session, [positions]) => {
+    const sizeOf = ({ position = null, letter }: Row): Row => ({ position, bytes: Buffer.byteLength(String(letter)) })
+    return rowsOf('position:int bytes:int', deadLettersAt(session, positions).map(sizeOf))
+  }),
+)
+register(
+  home.blockingDeadLetters([], []),
+  nonBlocking((session, [keys, leaving]) => {
+    const blocking = deadLettersOf(session).filter(({ blocks, position }) => blocks && !parseArray(leaving).includes(String(position)))
+    return rowsOf(
+      'position:int key:text',
+      parseArray(keys).flatMap((key) => blocking.filter((row) => row['key'] === key).slice(0, 1)),
+    )
+  }),
+)
+register(home.deleteDeadLetters([]), function* (session, [positions]) {
+  const rows = deadLettersAt(session, positions)
+  for (const { position } of rows) yield* session.change('headrace_dead_letter', Number(position), () => null)
+  return commandTag('DELETE', rows.length)
+})
 
 register(home.insertInvalidations(1, []), function* (session, [place, batch, keys]) {
   const row = { place: toInteger(place), batch: toInteger(batch), keys: keys ?? null }

@@ -7,10 +7,12 @@ import { allOrNone } from './all-or-none.ts'
 import { durable } from './durable.ts'
 import { ends } from './ends.ts'
 import { final } from './final.ts'
+import { appliedOnce, firesOnce, hasCause, notEarly, sentOrder, staysCancelled } from './follow-ups.ts'
 import { fresh } from './fresh.ts'
 import { once } from './once.ts'
 import { oneOwner } from './one-owner.ts'
 import { order } from './order.ts'
+import { callAfterCommit, noCancelledCall, realResult, sameCallId } from './perform.ts'
 import { boundedWait } from './bounded-wait.ts'
 import type { Command, MakeRule, Rule } from './rule.ts'
 import { sameResponse } from './same-response.ts'
@@ -30,6 +32,16 @@ export const rules: Readonly<Record<string, MakeRule>> = {
   'final': final,
   'told': eventsDelivered,
   'whole': sagaAtomicity,
+  'cause': hasCause,
+  'call-after-commit': callAfterCommit,
+  'sent': appliedOnce,
+  'cancelled': staysCancelled,
+  'due': notEarly,
+  'sent-order': sentOrder,
+  'schedule': firesOnce,
+  'call-id': sameCallId,
+  'call-cancelled': noCancelledCall,
+  'call-result': realResult,
 }
 
 export function rulesOf(world: World): Required<Rule> {

@@ -2,6 +2,7 @@
  * A rule checks one guarantee of Headrace, using only what the callers and the database can observe. Each rule has a
  * file in this folder, and a planted fault in planted.ts that violates the rule.
  */
+import type { FollowUpTrace } from '../follow-ups/trace.ts'
 import type { Commit } from '../postgres/server.ts'
 
 /** A command that increments the counter of its key. */
@@ -44,6 +45,8 @@ export interface FinalState {
   /** True if every command emits an event. */
   readonly emits: boolean
   readonly runs: readonly Run[]
+  /** Null if the history has no follow-ups. */
+  readonly followUps: FollowUpTrace | null
 }
 
 /** Describes the changes that were lost when the home database failed over to a lagging standby. */

@@ -9,6 +9,7 @@
  * - headrace_id_page: a second copy of the fingerprints of those ids, which a new owner can load quickly.
  * - headrace_command, headrace_blocked_key, headrace_dead_letter, headrace_event: waiting commands, blocked keys, dead
  *   letters and unpublished events.
+ * - headrace_follow_up: the commands that other commands have sent, until they are applied.
  * - headrace_node: the nodes that share this home, and their heartbeats.
  * - headrace_stale: the cached query results that the latest batches invalidated.
  */
@@ -43,6 +44,7 @@ export const homeTablePrivileges: Readonly<Record<string, readonly string[]>> = 
   ...homeTablePrivilegesV1,
   ...Object.fromEntries(locatedTables.map((table) => [table, outcomePrivileges])),
   [idPageTable]: ['select', 'insert', 'delete'],
+  headrace_follow_up: readWritePrivileges,
 }
 
 const outcomeTable = (name: string): string => `create table if not exists ${name} (
@@ -151,6 +153,29 @@ create index headrace_dead_letter_blocking on headrace_dead_letter (key, positio
 create index headrace_event_dead on headrace_event ((n + 0)) where substr(event, 1, 11) = '{"refusal":';
 `
 
+/** Returns PL/pgSQL that gives new tables the owner and the privileges of the table `model`. */
+const copyAccessSql = (model: string, tables: readonly string[]): string => `declare
+  model oid := '${model}'::regclass;
+  tables text := '${tables.join(', ')}';
+  given record;
+begin
+  for given in
+    select privilege_type, case grantee when 0 then 'public' else grantee::regrole::text end as account
+    from pg_class, aclexplode(relacl) where oid = model and grantee <> relowner
+  loop
+    execute format('grant %s on %s to %s', given.privilege_type, tables, given.account);
+  end loop;
+  for given in
+    select name, relowner::regrole::text as account from pg_class, unnest(string_to_array(tables, ', ')) as name
+    where oid = model and relowner <> (select oid from pg_roles where rolname = current_user)
+  loop
+    begin
+      execute format('alter table %I owner to %s', given.name, given.account);
+    exception when insufficient_privilege then execute format('grant all on %I to %s', given.name, given.account);
+    end;
+  end loop;
+end;`
+
 /** The second part of migration step 2. Creates outcome tables 3 to 7, and the table of id fingerprints. */
 export const locatedOutcomesSql = `
 -- Command outcomes. The locator combines the time of the write with a fingerprint of the command id.
@@ -169,29 +194,30 @@ create table ${idPageTable} (
 alter table ${idPageTable} alter fingerprints set storage external;
 
 -- Give the new tables the same owner and privileges as the older outcome tables.
-declare
-  model oid := 'headrace_outcome_0'::regclass;
-  tables text := '${[...locatedTables, idPageTable].join(', ')}';
-  given record;
-begin
-  for given in
-    select privilege_type, case grantee when 0 then 'public' else grantee::regrole::text end as account
-    from pg_class, aclexplode(relacl) where oid = model and grantee <> relowner
-  loop
-    execute format('grant %s on %s to %s', given.privilege_type, tables, given.account);
-  end loop;
-  for given in
-    select name, relowner::regrole::text as account from pg_class, unnest(string_to_array(tables, ', ')) as name
-    where oid = model and relowner <> (select oid from pg_roles where rolname = current_user)
-  loop
-    begin
-      execute format('alter table %I owner to %s', given.name, given.account);
-    exception when insufficient_privilege then execute format('grant all on %I to %s', given.name, given.account);
-    end;
-  end loop;
-end;
+${copyAccessSql('headrace_outcome_0', [...locatedTables, idPageTable])}
 
 -- This constraint stops a running node of version 1 from taking over from a newer owner.
 -- Such a node would not read the new outcome tables, and would apply their commands a second time.
 alter table headrace_home add column newer_owner text, add constraint headrace_home_needs_newer_headrace check (newer_owner = owner);
+`
+
+/** Migration step 4. Creates the table of follow-ups. Nodes of version 0.3.0 ignore the table, and can still own home. */
+export const followUpsSql = `
+-- Follow-ups, by the time at which they are due. A follow-up without a due time has been accepted as a command.
+create table headrace_follow_up (
+  number bigint primary key,
+  lane text collate "C" not null,
+  due bigint,
+  name text collate "C",
+  command text not null,
+  body text not null
+-- Dead tuples accumulate where index scans begin. By default, vacuum ignores them while they are few compared with the timers.
+) with (vacuum_index_cleanup = on, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 1000);
+-- The expression keeps the planner from scanning this whole index for a number, when it believes that the table is empty.
+create index headrace_follow_up_due on headrace_follow_up (lane, due, (number + 0));
+create unique index headrace_follow_up_name on headrace_follow_up (name) where name is not null;
+${copyAccessSql('headrace_command', ['headrace_follow_up'])}
+
+-- The state of the app's schedules, and the copy of this database in which perform may be called.
+alter table headrace_home add column schedules text, add column location text;
 `

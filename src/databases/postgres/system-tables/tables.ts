@@ -4,7 +4,7 @@ import { postgresScript, raise, stepLocks } from '../../../connections/postgres/
 import { sqlLiteral, type Tables, type VersionRecord } from '../../../connections/migration-steps.ts'
 import { claimGidOf, claimPrefix } from '../../sql/ownership-claim-key.ts'
 import { systemTablesSql, tablePrivileges, versionInMeta, withAppSchema } from '../../sql/system-tables.ts'
-import { homeTablePrivileges, homeTablesSql, locatedOutcomesSql, backlogIndexesSql } from './home-tables.ts'
+import { followUpsSql, homeTablePrivileges, homeTablesSql, locatedOutcomesSql, backlogIndexesSql } from './home-tables.ts'
 import { transactionSettings } from '../session-settings.ts'
 import { isFirstLayoutSql, upgradeSql } from './upgrade.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
@@ -22,6 +22,7 @@ const participantTablesSql = systemTablesSql({
 const homeVersionWrites: Readonly<Record<number, string>> = {
   2: "insert into headrace_meta (name, value) values ('home', 2);",
   3: "update headrace_meta set value = 3 where name = 'home';",
+  4: "update headrace_meta set value = 4 where name = 'home';",
 }
 
 /**
@@ -42,6 +43,7 @@ export const systemTables: Tables = {
     { version: 1, sql: homeTablesSql + participantTablesSql },
     { version: 2, sql: backlogIndexesSql + locatedOutcomesSql },
     { version: 3, sql: 'alter table headrace_home add column positions text;' },
+    { version: 4, sql: followUpsSql },
   ],
   record: versionRecord,
 }
@@ -178,4 +180,4 @@ ${postgresScript(systemTables, stepLocks.database)}commit;`
 
 export const homeStepsProblem = 'has the tables of an earlier Headrace, and its user may not upgrade them for a home.'
 export const homeStepsRemedy =
-  'Run headrace migrate with the account that owns them. The migration gives the new tables the same privileges as headrace_outcome_0.'
+  'Run headrace migrate with the account that owns them. The migration gives the new tables the same privileges as the existing tables.'

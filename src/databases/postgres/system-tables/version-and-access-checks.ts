@@ -31,7 +31,7 @@ left join pg_class c on c.relname = wanted.name and c.relnamespace = (select oid
 /** Returns a row if the tables of home still need a migration step. `may_take` is true if the account may run the step. */
 const stepsQuery = `select pg_has_role(relowner, 'usage') and has_schema_privilege(relnamespace, 'create') as may_take from pg_class c
 where relname = 'headrace_home' and relnamespace = (select oid from pg_namespace where nspname = $1::text)
-  and not exists (select from pg_attribute where attrelid = c.oid and attname = 'positions')`
+  and not exists (select from pg_attribute where attrelid = c.oid and attname = 'schedules')`
 
 /**
  * Finds the public roles that can access Headrace's tables. Read access also counts, because home stores the secret

@@ -95,7 +95,7 @@ function toVersion1(dataDir: string): void {
     before = last
   }
   database.exec('drop index headrace_command_ready; drop index headrace_dead_letter_blocking; drop index headrace_event_dead')
-  database.exec('drop table headrace_position')
+  database.exec('drop table headrace_position; drop table headrace_follow_up; drop table headrace_follow_up_state')
   database.exec("alter table headrace_id_page drop column bits; update headrace_home set format = 'headrace-mark-1'")
   database.close()
 }

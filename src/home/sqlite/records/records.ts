@@ -11,6 +11,7 @@ import { withChecksum, parseChecked } from './checksum.ts'
 import { Commands } from './commands.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { Events } from './events.ts'
+import { FollowUps } from './follow-ups.ts'
 import type { AppFile } from '../file.ts'
 import type { FileMarker } from '../last-batch-marker.ts'
 import { Outcomes } from './outcomes.ts'
@@ -21,6 +22,7 @@ export class Records {
   readonly outcomes: Outcomes
   readonly dead: DeadLetters
   readonly events: Events
+  readonly followUps: FollowUps
   readonly redo: RedoLog
   readonly decisions: DecisionTable
   readonly #file: AppFile
@@ -35,17 +37,19 @@ export class Records {
     this.outcomes = new Outcomes(file, home, openMs ?? 0, findsOutcomes)
     this.dead = new DeadLetters(file)
     this.events = new Events(file)
+    this.followUps = new FollowUps(file)
     this.redo = new RedoLog(file)
     this.decisions = new DecisionTable(file)
   }
 
-  commit({ outcomes, done, parked, blocked, dead, events, positions, setAside = [] }: BatchRecord, openMs: number): void {
+  commit({ outcomes, done, parked, blocked, dead, events, positions, setAside = [], followUps }: BatchRecord, openMs: number): void {
     this.outcomes.insert(outcomes, openMs)
     const removed = this.commands.remove([...done, ...parked.map(({ position }) => position)])
     this.#park(parked)
     for (const { key, retryAt } of blocked) this.commands.block(key, retryAt)
     this.dead.insert(dead)
     this.events.insert(events, setAside)
+    if (followUps !== undefined) this.followUps.change(followUps)
     if (positions !== undefined) this.#file.statement('replace into headrace_position values (1, ?, ?)').run(...withChecksum(positions))
     for (const key of new Set(removed.flatMap((taken) => (taken.parked === 1 ? [taken.entry.key] : [])))) this.commands.freeIfEmpty(key)
   }
@@ -88,12 +92,13 @@ export class Records {
   redrive(deadLetters: readonly DeadLetter[]): RedriveResult[] {
     if (deadLetters.length === 0) return []
     const keys = [...new Set(deadLetters.map(({ key }) => key))]
-    const { results, parked, resumedKeys } = planRedrive(deadLetters, {
+    const { results, parked, resumedKeys, rescheduled, ids } = planRedrive(deadLetters, {
       outcomes: this.outcomes.find(deadLetters.map(({ id }) => id)),
       waits: (id) => this.commands.find(id) !== null,
       blocking: this.dead.blocking(keys),
     })
-    this.outcomes.delete(parked.map(({ id }) => id))
+    this.outcomes.delete(ids)
+    this.followUps.reschedule(rescheduled)
     for (const { position } of deadLetters) this.dead.delete(position)
     this.#park(parked)
     for (const key of resumedKeys) {
@@ -104,8 +109,9 @@ export class Records {
   }
 
   /** Deletes a dead letter. Returns true if this dead letter alone was blocking its key, so that the key's commands can resume. */
-  drop({ position, key, blocks }: DeadLetter): boolean {
+  drop({ position, key, blocks, followUp }: DeadLetter): boolean {
     this.dead.delete(position)
+    if (followUp !== undefined) this.followUps.change({ deleteNumbers: [followUp.number], deleteNames: [], insert: [] })
     if (!blocks || this.dead.blocking([key]).length > 0) return false
     this.commands.block(key, 0)
     this.commands.freeIfEmpty(key)
@@ -141,6 +147,7 @@ export class Records {
       blockedKeys: blockedCount,
       events: this.events.size,
       deadEvents: this.events.deadSize,
+      followUps: this.followUps.size,
       oldestAcceptedAt: this.commands.oldestAcceptedAt(),
     }
   }

@@ -1,0 +1,54 @@
+/**
+ * The API for follow-ups. A follow-up is a command that another command sends in its own commit, to be applied now or
+ * later. `owner/follow-ups` validates, stores and delivers follow-ups.
+ */
+import { checkNames } from '../std/options/bounds.ts'
+
+/** The parts of a command that a follow-up needs. */
+export interface SentCommand<Input> {
+  readonly kind: 'command'
+  readonly name: string
+  readonly types?: { readonly input: Input } | undefined
+}
+
+export interface FollowUpOptions {
+  /** The delay in milliseconds, counted from the time at which the sending command runs. Default: no delay. */
+  readonly afterMs?: number | undefined
+  /**
+   * The time at which the follow-up is due: a `Date`, milliseconds since 1970, or an ISO 8601 string with a UTC offset.
+   * A time in the past means no delay. Use either `at` or `afterMs`.
+   */
+  readonly at?: Date | number | string | undefined
+  /**
+   * A name of 1 to 512 bytes, by which `cancel` can remove the follow-up. Only one follow-up waits under each name in
+   * the whole app, so a newer follow-up replaces an older one.
+   */
+  readonly name?: string | undefined
+}
+
+/** A command to send, as `followUp` returns it. It has no effect until a handler passes it to `accept`, in `send`. */
+export interface FollowUp extends FollowUpOptions {
+  readonly kind: 'follow-up'
+  readonly command: SentCommand<unknown>
+  readonly input: unknown
+}
+
+/**
+ * The follow-ups that a command sends: a list, or a function that returns the list.
+ *
+ * Use the function if a command sends itself, or if commands send each other. TypeScript cannot infer the type of a
+ * command from an expression that contains the same command. It checks the body of a function later, but only if the
+ * expected type has no call signature.
+ */
+export type FollowUps = readonly FollowUp[] | CallableFunction
+
+/**
+ * Describes a command to send with `accept(result, { send: [followUp(command, input)] })`. The follow-up gets the
+ * tenant and the caller of the sending command. Throws 'option-unknown'.
+ */
+export function followUp<Input>(command: SentCommand<Input>, input: NoInfer<Input>, options: FollowUpOptions = {}): FollowUp {
+  checkNames('followUp()', options, followUpOptionNames)
+  return { kind: 'follow-up', command, input, afterMs: options.afterMs, at: options.at, name: options.name }
+}
+
+const followUpOptionNames = ['afterMs', 'at', 'name']

@@ -1,0 +1,66 @@
+/**
+ * The API for commands that call an outside service. `perform` runs outside of any batch and may be repeated. `run` is
+ * then applied once, with the result of `perform`.
+ */
+import { checkInteger, checkNames, numberOption as number } from '../std/options/bounds.ts'
+
+export interface PerformContext<Input, Caller = unknown> {
+  readonly input: Input
+  /** The tenant and the caller of the command that sent the follow-up. */
+  readonly tenant: string
+  readonly caller: Caller
+  /** The id of the follow-up. It is the same in every attempt, so pass it to the service as the idempotency key. */
+  readonly id: string
+  /** The number of the attempt, starting at 1. A call that was interrupted by a crash is repeated with the same number. */
+  readonly attempt: number
+  /** The time for which the follow-up was sent, in milliseconds since 1970. */
+  readonly dueAt: number
+  /** Aborts when the call exceeds its timeout, or when the app stops. */
+  readonly signal: AbortSignal
+  /** Runs one of the app's queries, with the tenant and the caller of the follow-up. */
+  readonly query: <QueryInput, Result>(
+    query: {
+      readonly kind: 'query'
+      readonly name: string
+      readonly types?: { readonly input: QueryInput; readonly result: Result } | undefined
+    },
+    input: NoInfer<QueryInput>,
+  ) => Promise<Result>
+}
+
+/** Calls an outside service, and returns plain data that JSON can represent. The call is retried if it throws. */
+export type Perform<Input, Result, Caller = unknown> = (context: PerformContext<Input, Caller>) => Promise<Result> | Result
+
+export interface PerformOptions {
+  /** The timeout of one call, in milliseconds. Default: 30,000. */
+  readonly timeoutMs?: number | undefined
+  /** The number of failed calls after which the command becomes a dead letter. Default: as many as fit into one day. */
+  readonly attempts?: number | undefined
+  /** The delay before the first retry, in milliseconds. The delay doubles with each retry, with jitter. Default: 1,000. */
+  readonly retryBaseMs?: number | undefined
+  /** The maximum delay before a retry, in milliseconds. Default: 600,000. */
+  readonly retryMaxMs?: number | undefined
+  /** The maximum number of concurrent calls for this command, over all nodes. Default: 100. */
+  readonly concurrency?: number | undefined
+}
+
+const performTable = {
+  timeoutMs: number(30_000, 1, 3_600_000, 'Timeout for one call.'),
+  attempts: number(Number.POSITIVE_INFINITY, 1, 1_000_000, 'Maximum number of failed calls.'),
+  retryBaseMs: number(1_000, 1, 86_400_000, 'Delay before the first retry.'),
+  retryMaxMs: number(600_000, 1, 86_400_000, 'Maximum delay before a retry.'),
+  concurrency: number(100, 1, 10_000, 'Maximum number of concurrent calls.'),
+}
+
+export type PerformLimits = { readonly [Name in keyof PerformOptions]-?: number }
+
+/** Returns the options with their defaults. Throws 'option-unknown' or 'option-invalid'. */
+export function performLimitsOf(command: string, options: PerformOptions = {}): PerformLimits {
+  checkNames(`performOptions of command '${command}'`, options, Object.keys(performTable))
+  const limits = Object.entries(performTable).map(([name, { default: defaultValue, min, max }]) => {
+    const value = options[name as keyof PerformOptions]
+    if (value !== undefined) checkInteger(`performOptions.${name} of command '${command}'`, value, min, max)
+    return [name, value ?? defaultValue]
+  })
+  return Object.fromEntries(limits) as PerformLimits
+}

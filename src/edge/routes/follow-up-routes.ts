@@ -1,0 +1,77 @@
+/**
+ * The admin routes for follow-ups and schedules.
+ *
+ *   GET  /admin/follow-ups?after=0&limit=100&command=…&name=…
+ *   GET  /admin/follow-ups/:number
+ *   POST /admin/follow-ups/:number/cancel
+ *   GET  /admin/follow-ups/named?name=…
+ *   POST /admin/follow-ups/named/cancel?name=…
+ *   POST /admin/follow-ups/allow-perform
+ *
+ * A name is any text, such as '17' or '..', so it is never a part of the path.
+ */
+import type { FastifyPluginAsync } from 'fastify'
+import type { Link, OperationName } from '../../link/contract.ts'
+import type { FollowUpList, FollowUpRef, FollowUpView } from '../../link/follow-up-contract.ts'
+import { callOperation, createOperations } from '../../link/forward.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { pageOf, parseWholeNumber, type QueryParameters, textOf } from './admin-parameters.ts'
+
+/** A follow-up in the form that operators receive. `input` is parsed JSON. */
+export interface FollowUpDocument extends Omit<FollowUpView, 'input'> {
+  readonly input: unknown
+}
+
+export interface FollowUpListDocument extends Omit<FollowUpList, 'followUps'> {
+  readonly followUps: readonly FollowUpDocument[]
+  /** True if further follow-ups match the filter. */
+  readonly more: boolean
+}
+
+/** A request for one follow-up. */
+interface RefRequest {
+  readonly Params: { readonly number?: string }
+  readonly Querystring: QueryParameters
+}
+
+export const followUpRoutes: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
+  const operations = createOperations(['followUps', 'followUp', 'cancelFollowUp', 'allowPerform'], (name, args) =>
+    callOperation(link, name, args).catch((error: unknown) => Promise.reject(explainEarlierRelease(name, error))),
+  )
+
+  fastify.get<{ Querystring: QueryParameters }>('/follow-ups', async ({ query }): Promise<FollowUpListDocument> => {
+    const filter = { ...pageOf(query), name: textOf(query, 'name'), command: textOf(query, 'command') }
+    if (filter.limit === 0) throw new HeadraceError('parameter-invalid', 'limit must be at least 1.')
+    const list = await operations.followUps(filter)
+    const last = list.followUps.at(-1)
+    // Large inputs can end a page before its limit, so the length of the page does not show whether more follow-ups exist.
+    const more = last !== undefined && (await operations.followUps({ ...filter, after: last.number, limit: 1 })).followUps.length > 0
+    return { ...list, followUps: list.followUps.map(followUpDocument), more }
+  })
+  for (const path of ['/follow-ups/:number', '/follow-ups/named']) {
+    fastify.get<RefRequest>(path, async ({ params, query }) => followUpDocument(await operations.followUp(refOf(params, query))))
+    fastify.post<RefRequest>(`${path}/cancel`, async ({ params, query }) => ({
+      ...followUpDocument(await operations.cancelFollowUp(refOf(params, query))),
+      done: 'cancel',
+    }))
+  }
+  fastify.post('/follow-ups/allow-perform', async () => {
+    await operations.allowPerform()
+    return { done: 'allow-perform' }
+  })
+}
+
+function refOf({ number }: RefRequest['Params'], query: QueryParameters): FollowUpRef {
+  const name = textOf(query, 'name')
+  if (name === undefined && number !== undefined) return { number: parseWholeNumber('number', number, Number.MAX_SAFE_INTEGER) }
+  if (name !== undefined && number === undefined) return { name }
+  throw new HeadraceError('parameter-invalid', 'Give either a number, as in /follow-ups/17, or a name, as in /follow-ups/named?name=hold.')
+}
+
+const followUpDocument = (view: FollowUpView): FollowUpDocument => ({ ...view, input: JSON.parse(view.input) as unknown })
+
+/** An owner of an earlier release treats the name of an unknown operation as a protocol error. */
+function explainEarlierRelease(name: OperationName, error: unknown): unknown {
+  if (!HeadraceError.is(error) || error.code !== 'link-broken' || !error.message.includes(name)) return error
+  return new HeadraceError('route-unknown', 'The owner runs an earlier release, which does not handle follow-ups.')
+}

@@ -1,0 +1,61 @@
+/** What operators see of follow-ups and schedules. */
+import type { FollowUpCause, FollowUpFailure } from '../home/follow-up-contract.ts'
+
+/** Identifies a stored follow-up. */
+export type FollowUpRef = { readonly number: number } | { readonly name: string }
+
+export interface FollowUpView {
+  /** Identifies the follow-up. The number changes when the result of `perform` is stored. */
+  readonly number: number
+  readonly name: string | null
+  readonly command: string
+  readonly tenant: string
+  readonly id: string
+  /** The input as JSON text. */
+  readonly input: string
+  readonly cause: FollowUpCause
+  /**
+   * - 'waiting': the follow-up waits for its time or for its turn.
+   * - 'performing': `perform` has been called, and has not succeeded yet.
+   * - 'performed': the result of `perform` is stored, and `run` is next.
+   * - 'accepted': the follow-up has become a waiting command or a dead letter.
+   */
+  readonly state: 'waiting' | 'performing' | 'performed' | 'accepted'
+  /** The time for which the follow-up was sent, in milliseconds since 1970. */
+  readonly dueAt: number
+  /** The number of failed calls of `perform`. */
+  readonly attempts: number
+  readonly lastFailure: FollowUpFailure | null
+  /** The time of the next call after a failed one, in milliseconds since 1970. */
+  readonly retryAt: number | null
+}
+
+export interface ScheduleView {
+  readonly name: string
+  readonly command: string
+  readonly cron: string
+  readonly timezone: string
+  /** The next scheduled time in milliseconds since 1970, or null if there is none. */
+  readonly nextAt: number | null
+}
+
+export interface FollowUpList {
+  /** One page, in order of number. A page with large inputs may be shorter than its limit. Only an empty page is the last. */
+  readonly followUps: readonly FollowUpView[]
+  /** The number of all stored follow-ups, regardless of the filter. */
+  readonly total: number
+  readonly schedules: readonly ScheduleView[]
+  /** True if home is a copy, in which `perform` is not called until an operator allows it. */
+  readonly isPerformPaused: boolean
+}
+
+export interface FollowUpMetrics {
+  readonly stored: number
+  /** The number of follow-ups that are due, and wait for their turn. The count stops at 100,000 for each lane. */
+  readonly due: number
+  /** How long the first of these follow-ups has been due, in milliseconds. */
+  readonly lateMs: number
+  /** The number of running calls, for each command that has `perform`. */
+  readonly performing: readonly { readonly command: string; readonly calls: number }[]
+  readonly isPerformPaused: boolean
+}

@@ -1,0 +1,29 @@
+/** What the owner exchanges with the code that calls `perform`, which may run in another process. */
+import type { FollowUpFailure } from '../home/follow-up-contract.ts'
+import type { QueryMessage, Sender } from './contract.ts'
+
+/** One call of `perform`, as plain data. */
+export interface PerformCall extends Sender {
+  readonly command: string
+  readonly id: string
+  /** The input as JSON text. */
+  readonly input: string
+  readonly attempt: number
+  readonly dueAt: number
+  readonly traceparent?: string | undefined
+  /** True if an earlier call for this follow-up has ended the process that ran it. */
+  readonly isSuspect: boolean
+}
+
+/** How a call of `perform` has ended: with its result as JSON text, or with a failure. */
+export type PerformEnd = { readonly result: string; readonly failure?: undefined } | { readonly failure: FollowUpFailure }
+
+/** What the owner provides to a call of `perform`. */
+export interface PerformHost {
+  /** Aborts when the owner stops. The owner then ignores how the call ends. */
+  readonly signal: AbortSignal
+  ask(message: QueryMessage): Promise<string>
+}
+
+/** Runs one call of `perform`, in this process or in another. Never rejects. */
+export type PerformRunner = (call: PerformCall, host: PerformHost) => Promise<PerformEnd>

@@ -1,0 +1,17 @@
+/** The error with which an attempt of a batch names its failing commands. */
+import type { Command } from '../command.ts'
+
+export interface Failure {
+  readonly command: Command
+  readonly error: unknown
+}
+
+/** Thrown when specific commands of the batch cannot be applied. */
+export class CommandsFailed extends Error {
+  readonly failures: readonly Failure[]
+  constructor(failures: readonly Failure[]) {
+    super('Some commands of the batch failed')
+    this.name = 'CommandsFailed'
+    this.failures = failures
+  }
+}

@@ -1,0 +1,139 @@
+/** What an operator may see of the follow-ups and schedules, and do with them. */
+import type { Home } from '../../home/contract.ts'
+import type { FollowUpFilter, StoredFollowUp } from '../../home/follow-up-contract.ts'
+import type { FollowUpList, FollowUpMetrics, FollowUpRef, FollowUpView } from '../../link/follow-up-contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { checkInteger } from '../../std/options/bounds.ts'
+import { isName } from '../../app/command.ts'
+import type { Backlog } from '../backlog/backlog.ts'
+import type { Loop } from '../batch-loop.ts'
+import type { FollowUps } from './follow-ups.ts'
+import { isFollowUpName } from './send.ts'
+
+const listLimitMax = 10_000
+const noChanges = { deleteNumbers: [], deleteNames: [], insert: [] }
+
+export interface InspectionDependencies {
+  readonly followUps: FollowUps
+  readonly home: Home
+  readonly backlog: Backlog
+  readonly loop: Pick<Loop, 'betweenBatches'>
+}
+
+export class FollowUpInspection {
+  readonly #dependencies: InspectionDependencies
+  #unreadDue = 0
+
+  constructor(dependencies: InspectionDependencies) {
+    this.#dependencies = dependencies
+  }
+
+  /** Throws 'option-invalid'. */
+  async list(filter: FollowUpFilter): Promise<FollowUpList> {
+    const { followUps, home } = this.#dependencies
+    const { after, limit, name, command } = filter
+    checkInteger('after', after, 0, Number.MAX_SAFE_INTEGER)
+    checkInteger('limit', limit, 1, listLimitMax)
+    const canMatch = (name === undefined || isFollowUpName(name)) && (command === undefined || isName(command))
+    return {
+      followUps: (canMatch ? await home.followUps.list(filter) : []).map((row) => this.#viewOf(row)),
+      total: home.followUps.count(),
+      schedules: followUps.schedules.list(followUps.now()),
+      isPerformPaused: followUps.performs.isPaused,
+    }
+  }
+
+  /** Throws 'follow-up-unknown'. */
+  async show(ref: FollowUpRef): Promise<FollowUpView> {
+    const isNamed = 'name' in ref
+    const isValid = isNamed || (Number.isSafeInteger(ref.number) && ref.number > 0)
+    const filter = isNamed ? { after: 0, name: String(ref.name) } : { after: ref.number - 1 }
+    const [found] = isValid ? (await this.list({ ...filter, limit: 1 })).followUps : []
+    if (found !== undefined && (isNamed || found.number === ref.number)) return found
+    const described = isNamed ? `named ${JSON.stringify(String(ref.name).slice(0, 80))}` : `with the number ${ref.number}`
+    throw new HeadraceError('follow-up-unknown', `No follow-up ${described} is waiting. It may have been applied or cancelled.`)
+  }
+
+  /** Removes a follow-up, and returns it. Throws 'follow-up-unknown' or 'follow-up-started'. */
+  cancel(ref: FollowUpRef): Promise<FollowUpView> {
+    const { followUps, home, backlog, loop } = this.#dependencies
+    return loop.betweenBatches(async () => {
+      const found = await this.show(ref)
+      const { number, name, state, command } = found
+      if (state === 'performing' || state === 'performed')
+        throw new HeadraceError(
+          'follow-up-started',
+          `perform of '${command}' has been called for the follow-up ${number}, so it must finish.`,
+        )
+      if (name === null && state === 'accepted')
+        throw new HeadraceError('follow-up-started', `The follow-up ${number} is a dead letter. Redrive or drop it: headrace dlq ls.`)
+      // A command in the backlog checks whether it was cancelled only if it has a name.
+      if (name === null && followUps.loaded.stageOf(number) === 'backlog')
+        throw new HeadraceError('follow-up-started', `The follow-up ${number} has no name, and is about to be applied.`)
+      await home.followUps.change({ ...noChanges, deleteNumbers: [number] }, backlog.position)
+      followUps.deleted(number)
+      return found
+    })
+  }
+
+  /** Lets `perform` be called in this copy of home, from now on and after restarts. */
+  allowPerform(): Promise<void> {
+    const { followUps, home, backlog, loop } = this.#dependencies
+    return loop.betweenBatches(async () => {
+      await home.followUps.change({ ...noChanges, allowsPerform: true }, backlog.position)
+      followUps.performs.isPaused = false
+      backlog.wake()
+    })
+  }
+
+  /** Counts the due follow-ups that the owner has not read yet. Queries home only if there are any. */
+  async refreshMetrics(): Promise<void> {
+    const { followUps, home } = this.#dependencies
+    let count = 0
+    for (const queue of followUps.loaded.queues) count += await queue.countUnread(home.followUps, followUps.now())
+    this.#unreadDue = count
+  }
+
+  get metrics(): FollowUpMetrics {
+    const { followUps, home } = this.#dependencies
+    const now = followUps.now()
+    const queues = followUps.loaded.queues
+    const dueSince = queues.map((queue) => {
+      const [first] = queue.values()
+      // An unread follow-up without a delay has no known time, and a next due time of 1 only marks the start of a lane.
+      return first === undefined ? (queue.nextDue > 1 ? queue.nextDue : now) : first.row.due || (first.row.storedAt ?? now)
+    })
+    const hasUnread = queues.some(({ nextDue }) => nextDue <= now)
+    return {
+      stored: home.followUps.count(),
+      due: queues.reduce((sum, { size }) => sum + size, hasUnread ? this.#unreadDue : 0),
+      lateMs: now - Math.min(now, ...dueSince),
+      performing: followUps.performs.running,
+      isPerformPaused: followUps.performs.isPaused,
+    }
+  }
+
+  /**
+   * Returns null while the owner has work to do that needs no later time, such as a due follow-up or a retry of a
+   * command. Otherwise returns the next time at which something may become due. Tests of apps move their clock by it.
+   */
+  idleUntil(): number | null {
+    const { followUps, backlog } = this.#dependencies
+    if (backlog.callers.closed !== null) throw backlog.callers.closed
+    if (followUps.hasWork()) backlog.wake()
+    const isRetrying = [...backlog.blocked()].some(({ retryAt, parked }) => retryAt !== null && parked > 0)
+    return !backlog.isIdle || followUps.performs.isRunning || isRetrying ? null : followUps.nextDueAt(followUps.now())
+  }
+
+  #viewOf(row: StoredFollowUp): FollowUpView {
+    const { number, name = null, command, tenant, id, input, cause, dueAt, due, progress, performed } = row
+    const isWaiting = progress === undefined && performed === undefined
+    return {
+      ...{ number, name, command, tenant, id, input, cause, dueAt },
+      state: due === null ? 'accepted' : isWaiting ? 'waiting' : performed === undefined ? 'performing' : 'performed',
+      attempts: progress?.attempts ?? 0,
+      lastFailure: progress?.lastFailure ?? null,
+      retryAt: progress?.lastFailure !== undefined && this.#dependencies.followUps.loaded.stageOf(number) !== 'performing' ? due : null,
+    }
+  }
+}

@@ -1,0 +1,161 @@
+/**
+ * Validates what a command sends and cancels, and converts its follow-ups to their stored form. A follow-up is checked
+ * as if it were due now, so that a mistake fails the sending command instead of a command that runs days later.
+ */
+import type { Accepted, AnyCommand } from '../../app/command.ts'
+import type { FollowUp } from '../../app/follow-up.ts'
+import { serializeInput } from '../../app/input-json.ts'
+import type { Limits } from '../../app/options.ts'
+import type { Entry } from '../../home/contract.ts'
+import { applyLane, type FollowUpFailure, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { isDate } from '../../std/date.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { isStorable } from '../../std/text/storable-text.ts'
+import { type ValidatedCommand, validateAs } from '../admission/validate.ts'
+import { callerId, derivedIdPrefix } from '../outcome.ts'
+
+const nameBytesMax = 512
+/** The maximum number of consecutive follow-ups without a delay. */
+const linksMax = 1_000
+const delayYearsMax = 100
+const delayMsMax = delayYearsMax * 365.25 * 86_400_000
+/** The approximate stored size of a follow-up without its input, its caller and its name, in bytes. */
+const overheadBytes = 300
+/** A time with a UTC offset. Without the offset, the time would depend on the time zone of the node. */
+const isoTimePattern = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)? ?(Z|[+-]\d\d(:?\d\d)?)$/i
+
+/** A follow-up that is about to be stored. It gets its number when its commit is prepared. */
+export interface NewFollowUp {
+  readonly row: Omit<StoredFollowUp, 'number' | 'key'>
+  /** The result of the validation, which saves a second one if the follow-up is applied straight away. */
+  checked: ValidatedCommand | null
+}
+
+/** What one command sends and cancels. */
+export interface Sends {
+  readonly followUps: readonly NewFollowUp[]
+  readonly cancel: readonly string[]
+  readonly bytes: number
+  /** The validations that asynchronous schemas have not finished yet. Each resolves with its error, or with null. */
+  readonly validations: readonly Promise<unknown>[]
+}
+
+export interface SendContext {
+  readonly commands: ReadonlyMap<string, AnyCommand>
+  readonly limits: Limits
+  readonly now: number
+  /** The conversion ends early once the size exceeds this number of bytes. */
+  readonly bytesMax: number
+  /** Called before the schemas of each follow-up run. */
+  readonly beforeValidation: (command: AnyCommand) => void
+}
+
+/** Returns the lane in which a follow-up of this command waits. */
+export const laneOf = ({ name, perform }: AnyCommand, performed?: string): string =>
+  perform === undefined || performed !== undefined ? applyLane : name
+
+/** Returns true if a validation has refused its input. A schema that throws or times out may succeed later, and is no refusal. */
+export const isRefusal = (error: unknown): error is HeadraceError => HeadraceError.is(error) && error.status < 500
+
+/** Throws 'follow-up-invalid'. If a schema itself fails, throws the schema's error. */
+export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unknown>, context: SendContext): Sends {
+  const { commands, limits, now } = context
+  const invalid = (problem: string): HeadraceError => new HeadraceError('follow-up-invalid', `Command '${entry.command}' ${problem}`)
+  if (!Array.isArray(send)) throw invalid('must send a list: send: [followUp(command, input)].')
+  if (!Array.isArray(cancel)) throw invalid("must cancel a list of names: cancel: ['name'].")
+  let bytes = 0
+  for (const name of cancel) bytes += nameBytesOf(name, 'cancels', invalid)
+  const { tenant, caller, traceparent } = entry
+  const cause = { command: entry.command, id: callerId(entry.id), position: entry.position }
+  const idPrefix = send.length === 0 ? '' : derivedIdPrefix(entry)
+  const callerBytes = Buffer.byteLength(caller)
+  const followUps: NewFollowUp[] = []
+  const validations: Promise<unknown>[] = []
+  for (const [index, given] of (send as readonly FollowUp[]).entries()) {
+    if (bytes > context.bytesMax) break
+    if (given?.kind !== 'follow-up' || given.command?.kind !== 'command')
+      throw invalid(
+        `sends an invalid value at index ${index}. Use followUp(command, input), with a value that command('…', { … }) returned.`,
+      )
+    const command = commands.get(given.command.name)
+    const sends = `sends '${given.command.name}'`
+    if (command === undefined) throw invalid(`${sends}, which is not in the app's list of commands.`)
+    const { name } = given
+    const nameBytes = name === undefined ? 0 : nameBytesOf(name, `${sends} with`, invalid)
+    const dueAt = dueAtOf(given, now, (problem) => invalid(`${sends} with ${problem}`))
+    const isDelayed = dueAt > now
+    // A series that catches up after downtime has times in the past. It is not a cycle, because its times move on.
+    const movesOn = given.at !== undefined && dueAt > (entry.followUp?.dueAt ?? dueAt)
+    const links = isDelayed || movesOn ? 0 : (entry.followUp?.links ?? 0) + 1
+    const failure = links > linksMax ? cycleFailure(command) : undefined
+    const refusalOf = (error: unknown): unknown =>
+      isRefusal(error) ? invalid(`${sends} at index ${index}, which would be refused: ${error.message}`) : error
+    try {
+      const row: NewFollowUp['row'] = {
+        lane: failure === undefined ? laneOf(command) : applyLane,
+        due: isDelayed ? dueAt : 0,
+        name,
+        command: command.name,
+        tenant,
+        id: `${idPrefix}.${index}`,
+        caller,
+        input: serializeInput(`command '${command.name}'`, given.input, limits),
+        traceparent,
+        cause,
+        dueAt,
+        links,
+        failure,
+      }
+      bytes += overheadBytes + Buffer.byteLength(row.input) + callerBytes + nameBytes
+      context.beforeValidation(command)
+      const checked = validateAs(command, limits, row)
+      const followUp: NewFollowUp = { row, checked: checked instanceof Promise ? null : checked }
+      const keep = (result: ValidatedCommand): null => {
+        followUp.checked = result
+        return null
+      }
+      if (checked instanceof Promise) validations.push(checked.then(keep, refusalOf))
+      followUps.push(followUp)
+    } catch (error) {
+      throw refusalOf(error)
+    }
+  }
+  return { followUps, cancel: [...cancel], bytes, validations }
+}
+
+const cycleFailure = ({ name }: AnyCommand): FollowUpFailure => ({
+  code: 'follow-up-cycle',
+  message: `Command '${name}' was sent after ${linksMax} consecutive follow-ups without a delay. End the cycle, or give one of its follow-ups an afterMs.`,
+})
+
+/** Returns true if the value can be the name of a follow-up. */
+export const isFollowUpName = (name: unknown): name is string =>
+  typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= nameBytesMax && isStorable(name)
+
+function nameBytesOf(name: unknown, action: string, invalid: (problem: string) => HeadraceError): number {
+  if (isFollowUpName(name)) return Buffer.byteLength(name)
+  const found = typeof name === 'string' ? `a name of ${Buffer.byteLength(name)} bytes` : `a name of type ${typeof name}`
+  throw invalid(`${action} ${found}. A name is a string of 1 to ${nameBytesMax} bytes, without a zero character or an unpaired surrogate.`)
+}
+
+function dueAtOf({ afterMs, at }: FollowUp, now: number, invalid: (problem: string) => HeadraceError): number {
+  if (afterMs !== undefined && at !== undefined) throw invalid('both afterMs and at. Use one of them.')
+  if (afterMs !== undefined && (typeof afterMs !== 'number' || Number.isNaN(afterMs)))
+    throw invalid(`an afterMs of ${typeof afterMs === 'number' ? 'NaN' : `type ${typeof afterMs}`}. It must be a number of milliseconds.`)
+  const dueAt = at === undefined ? now + Math.max(0, afterMs ?? 0) : timeOf(at)
+  if (Number.isNaN(dueAt))
+    throw invalid(
+      "an at that is not a time. Use a Date, milliseconds since 1970, or a string with an offset, such as '2030-05-01T20:00+02:00'.",
+    )
+  // These numbers are days in early 1970 as milliseconds, and the years 2001 to 2286 as seconds.
+  if (typeof at === 'number' && at >= 1e9 && at < 1e10 && now >= 1e11)
+    throw invalid(`at: ${at}, which looks like seconds since 1970. It must be milliseconds.`)
+  if (dueAt - now > delayMsMax) throw invalid(`a time that is more than ${delayYearsMax} years away.`)
+  return Math.max(0, Math.ceil(dueAt))
+}
+
+function timeOf(at: unknown): number {
+  if (isDate(at)) return at.getTime()
+  if (typeof at === 'string') return isoTimePattern.test(at) ? Date.parse(at.replace('T', ' ')) : Number.NaN
+  return typeof at === 'number' ? at : Number.NaN
+}

@@ -1,0 +1,35 @@
+import { expect, test } from 'vitest'
+import { z } from 'zod'
+import { afterTest, Gates } from '../../../test/support/apps.ts'
+import { accept, command, defineApp, followUp } from '../../index.ts'
+import { createTestApp } from '../../testing/test-app.ts'
+import { followUpProblems } from './follow-up-diagnostics.ts'
+
+test('the doctor and the metrics report late follow-ups, and the command that is at its concurrency limit', async () => {
+  const gates = new Gates()
+  const shared = { input: z.object({}), key: () => 'k' }
+  const perform = () => gates.pass('charge')
+  const charge = command('charge', { ...shared, perform, performOptions: { concurrency: 1 }, run: () => accept() })
+  const pay = command('pay', { ...shared, run: () => accept(null, { send: [1, 2, 3].map(() => followUp(charge, {})) }) })
+  let now = Date.now()
+  const app = await createTestApp(defineApp({ name: 'shop', commands: [pay, charge] }), { now: () => now })
+  afterTest(() => app.stop())
+  const found = async () => (await app.link.operations.troubles?.())?.find(({ check }) => check === 'follow-ups')?.found
+  await app.submit(pay, {})
+  await gates.reached('charge')
+
+  now += 59_000
+  expect(await found()).toBeUndefined()
+  now += 1_000
+  expect(await found()).toBe("2 follow-ups are due, and the first is 60 s late. perform of 'charge' is at its concurrency limit.")
+  expect((await app.link.operations.vitals?.())?.owner?.followUps).toMatchObject({ stored: 3, due: 2, lateMs: 60_000 })
+  gates.open('charge')
+  await app.advance(0)
+  expect(await found()).toBeUndefined()
+})
+
+test('a pause of perform is reported instead of the delay that it causes', () => {
+  const metrics = { stored: 5, due: 5, lateMs: 900_000, performing: [], isPerformPaused: true }
+
+  expect(followUpProblems(metrics, new Map()).map(({ check }) => check)).toEqual(['perform-paused'])
+})

@@ -1,0 +1,50 @@
+/** Detects follow-ups that do not run although they are due. */
+import type { AnyCommand } from '../../app/command.ts'
+import { performLimitsOf } from '../../app/perform.ts'
+import { type Finding, finding } from '../../link/doctor-report-contract.ts'
+import type { FollowUpMetrics } from '../../link/follow-up-contract.ts'
+import { formatElapsed, pluralize } from '../../std/text/format.ts'
+import type { DetectedProblem } from './problem-log.ts'
+
+/** A delay is reported from this many milliseconds. Shorter delays are normal when many follow-ups are due at once. */
+const lateMsMin = 60_000
+
+export function followUpProblems(metrics: FollowUpMetrics, commands: ReadonlyMap<string, AnyCommand>): DetectedProblem[] {
+  // The pause makes follow-ups late, so only the pause is reported.
+  if (metrics.isPerformPaused) return [{ check: 'perform-paused', explain: () => [pausedFinding(metrics)] }]
+  return metrics.lateMs < lateMsMin ? [] : [{ check: 'follow-ups', explain: () => [lateFinding(metrics, commands)] }]
+}
+
+/** The finding is only a warning, because the pause is intended in a copy that is used for tests. */
+function pausedFinding({ due }: FollowUpMetrics): Finding {
+  return finding(
+    'perform-paused',
+    'warn',
+    `Home is a restored or moved copy, so perform is not called. ${pluralize(due, 'follow-up is', 'follow-ups are')} due.`,
+    'If this copy is the live app, run: headrace scheduled allow-perform',
+    { due },
+  )
+}
+
+function lateFinding({ due, lateMs, performing }: FollowUpMetrics, commands: ReadonlyMap<string, AnyCommand>): Finding {
+  const saturated = performing
+    .filter(({ command, calls }) => calls >= performLimitsOf(command, commands.get(command)?.options.performOptions).concurrency)
+    .map(({ command }) => command)
+  const found = `${pluralize(due, 'follow-up is', 'follow-ups are')} due, and the first is ${formatElapsed(lateMs)} late.`
+  const details = { due, ms: Math.round(lateMs), saturated }
+  if (saturated.length === 0)
+    return finding(
+      'follow-ups',
+      'warn',
+      found,
+      'If another problem is reported, fix that problem first. Otherwise the app is working off a backlog: headrace scheduled ls',
+      details,
+    )
+  return finding(
+    'follow-ups',
+    'warn',
+    `${found} perform of ${saturated.map((name) => `'${name}'`).join(', ')} is at its concurrency limit.`,
+    'Check whether the service that perform calls is slow, or raise performOptions.concurrency.',
+    details,
+  )
+}

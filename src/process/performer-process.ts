@@ -1,0 +1,117 @@
+/** The owner's end of one performer process, from its start to its exit. */
+import type { ChildProcess } from 'node:child_process'
+import type { PerformCall, PerformEnd, PerformHost } from '../link/perform-contract.ts'
+import { deserializeError, serializeError } from '../link/protocol.ts'
+import { type Deferred, deferred } from '../std/async/deferred.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
+import { forkBundled, type ToChild, type ToParent } from './child-supervisor.ts'
+import type { LaunchConfig } from './launch-config.ts'
+import { type FromPerformer, groupedSender, performerTickMs, type ToPerformer } from './performer-messages.ts'
+
+/** How long a performer may take to load the app, in milliseconds. */
+const loadMsMax = 60_000
+
+/** How a call has ended, or why its process has ended first. */
+export type CallResult = { readonly end: PerformEnd; readonly wasBlocked: boolean } | { readonly end: null; readonly exit: string }
+
+export interface PerformerOptions {
+  readonly config: LaunchConfig
+  readonly warn: (message: string) => void
+}
+
+export class PerformerProcess {
+  /** Resolves with true when the process has loaded the app, or with false if it has ended first. */
+  readonly ready: Promise<boolean>
+  /** How long the event loop of the process may be blocked before the process is killed, in milliseconds. */
+  blockedMsMax = loadMsMax
+  readonly #options: PerformerOptions
+  readonly #ready = deferred<boolean>()
+  readonly #calls = new Map<number, { readonly result: Deferred<CallResult>; readonly host: PerformHost }>()
+  readonly #lifetime = new Lifetime()
+  readonly #send = groupedSender<ToPerformer>((messages) => this.#write({ kind: 'messages', messages }))
+  #child: ChildProcess | null = null
+  #lastCall = 0
+  #silentMs = 0
+  #exit = ''
+
+  constructor(options: PerformerOptions) {
+    this.#options = options
+    this.ready = this.#ready.promise
+    // Count this process's own timer ticks instead of the time, so that a pause of the owner is not blamed on the performer.
+    this.#lifetime.every(performerTickMs, 'idle', () => {
+      this.#silentMs += performerTickMs
+      if (this.#silentMs > this.blockedMsMax) this.#fail('hung and was killed')
+    })
+    try {
+      this.#child = forkBundled('performer-main')
+        .on('message', (message: ToParent | { readonly kind: 'messages'; readonly messages: FromPerformer[] }) => this.#receive(message))
+        .on('exit', (code, signal) => this.#fail(signal === null ? `exited with code ${code}` : `was terminated by ${signal}`))
+        .on('error', (error) => this.#fail(`failed: ${errorMessage(error)}`))
+    } catch (error) {
+      this.#fail(`cannot be started: ${errorMessage(error)}`)
+    }
+  }
+
+  get hasEnded(): boolean {
+    return this.#lifetime.isClosed
+  }
+
+  /** True if no call has run in the process yet. */
+  get isFresh(): boolean {
+    return this.#lastCall === 0
+  }
+
+  /** Runs a call. The process must be ready. Never rejects. */
+  call(call: PerformCall, host: PerformHost): Promise<CallResult> {
+    if (this.hasEnded) return Promise.resolve({ end: null, exit: this.#exit })
+    const result = deferred<CallResult>()
+    this.#calls.set(++this.#lastCall, { result, host })
+    this.#send({ kind: 'call', number: this.#lastCall, call })
+    return result.promise
+  }
+
+  /** Kills the process. `exit` is the reason that its running calls get. */
+  end(exit = 'was stopped'): void {
+    if (this.hasEnded) return
+    this.#exit = exit
+    this.#lifetime.end()
+    this.#child?.kill('SIGKILL')
+    this.#ready.resolve(false)
+    for (const { result } of this.#calls.values()) result.resolve({ end: null, exit })
+    this.#calls.clear()
+  }
+
+  #fail(exit: string): void {
+    if (!this.hasEnded) this.#options.warn(`The process that calls perform ${exit}.`)
+    this.end(exit)
+  }
+
+  #write(message: object): void {
+    // A failed write is followed by the 'exit' event, which gives a better reason.
+    if (!this.hasEnded) this.#child?.send(message, () => undefined)
+  }
+
+  #receive(message: ToParent | { readonly kind: 'messages'; readonly messages: readonly FromPerformer[] }): void {
+    this.#silentMs = 0
+    if (message.kind === 'here') this.#write({ kind: 'start', config: this.#options.config } satisfies ToChild<LaunchConfig>)
+    else if (message.kind === 'ready') this.#ready.resolve(true)
+    else if (message.kind === 'failed') this.#fail(`cannot load the app: ${deserializeError(message.error).message}`)
+    else if (message.kind === 'log') process.send?.(message)
+    else if (message.kind === 'messages') for (const each of message.messages) this.#handle(each)
+  }
+
+  #handle(message: FromPerformer): void {
+    if (message.kind === 'end') {
+      this.#calls.get(message.number)?.result.resolve(message)
+      this.#calls.delete(message.number)
+    } else if (message.kind === 'query') {
+      const { number } = message
+      const asked = this.#calls.get(message.call)?.host.ask(message.message) ?? Promise.reject(new Error('The call of perform has ended.'))
+      asked.then(
+        (result) => this.#send({ kind: 'result', number, result }),
+        (error: unknown) => this.#send({ kind: 'result', number, error: serializeError(error) }),
+      )
+    }
+  }
+}

@@ -1,0 +1,90 @@
+/**
+ * An app whose follow-ups misbehave on request. With VERSION=old, the app lacks the commands `job.new-note` and
+ * `job.new-call`. With FATAL_INPUT, the schema of a note with that name ends the process when the note is due.
+ */
+import { accept, command, defineApp, followUp, query } from 'headrace'
+import { z } from 'zod'
+import { callService, home, recordStep, steps } from './databases.mjs'
+
+const forever = () => new Promise(() => {})
+
+const faults = {
+  loop() {
+    for (;;);
+  },
+  'never settle': forever,
+  exit: () => process.exit(7),
+  'throw asynchronously'() {
+    setImmediate(() => {
+      throw new Error('Nothing catches this error.')
+    })
+    return forever()
+  },
+  'fill the memory'() {
+    for (const arrays = []; ; ) arrays.push(new Array(100_000).fill(arrays.length))
+  },
+  /** Returns normally, and ends the process during the next call. */
+  'exit later'() {
+    process.once('job.call', () => process.exit(7))
+  },
+}
+
+let isSending = false
+
+const job = { input: z.object({ name: z.string(), fault: z.string().optional() }), key: ({ name }) => name, tables: steps }
+
+const noting = (name) =>
+  command(name, {
+    ...job,
+    internal: true,
+    input: job.input.refine(({ name }) => name !== process.env.FATAL_INPUT || isSending || process.exit(7)),
+    run(context) {
+      faults[context.input.fault]?.()
+      recordStep(context, name, context.input.name)
+      return accept()
+    },
+  })
+
+const countSteps = query('job.steps', {
+  input: z.object({ name: z.string() }),
+  key: ({ name }) => name,
+  databases: { home },
+  load: async ({ name }, databases) => (await databases.home.selectIn('step', 'subject', [name])).length,
+})
+
+/** Defines a command that calls the service. The input can name a fault before the call, and the response a fault after it. */
+const calling = (name, timeoutMs) =>
+  command(name, {
+    ...job,
+    performOptions: { attempts: 1, timeoutMs },
+    async perform(context) {
+      process.emit('job.call')
+      await faults[context.input.fault]?.()
+      const { name: subject } = context.input
+      const { fault } = await callService(context, subject, { queried: await context.query(countSteps, { name: `sent ${subject}` }) })
+      await faults[fault]?.()
+    },
+    run(context) {
+      recordStep(context, name, context.input.name)
+      return accept()
+    },
+  })
+
+const internal = [noting('job.note'), calling('job.call', 120_000), calling('job.short-call', 2_000)]
+if (process.env.VERSION !== 'old') internal.push(noting('job.new-note'), calling('job.new-call', 120_000))
+
+const send = command('job.send', {
+  input: z.array(job.input.extend({ command: z.string(), afterMs: z.number().optional() })),
+  key: () => 'send',
+  tables: steps,
+  run(context) {
+    for (const { name } of context.input) recordStep(context, 'sent', `sent ${name}`)
+    // The follow-ups are validated before the next turn of the event loop.
+    isSending = true
+    setImmediate(() => (isSending = false))
+    const commandOf = (name) => internal.find((each) => each.name === name)
+    return accept(null, { send: context.input.map(({ command, afterMs, ...input }) => followUp(commandOf(command), input, { afterMs })) })
+  },
+})
+
+export default defineApp({ name: 'jobs', home, commands: [send, ...internal], queries: [countSteps] })

@@ -1,0 +1,94 @@
+/**
+ * The follow-up workload. A task is the input of one command. It says what that command sends and cancels, and how
+ * often it fails. A caller sends a tree of tasks, so the rules know everything that must follow from each commit.
+ */
+import type { Random } from '../../../dist/std/random.js'
+
+/** The commands that callers can send: with `run`, with `decide`, and with tables. Only follow-ups can send 'call', which has `perform`. */
+const publicKinds = ['run', 'decide', 'table'] as const
+
+export interface Task {
+  /** Identifies the task in the whole history, independently of the ids that Headrace assigns. */
+  readonly label: string
+  readonly kind: (typeof publicKinds)[number] | 'call'
+  readonly key: string
+  readonly afterMs?: number
+  readonly name?: string
+  /** The number of attempts in which the handler throws. */
+  readonly fails?: number
+  /** The number of calls for which the service fails, or does not respond in time. */
+  readonly callFails?: number
+  readonly rejects?: boolean
+  readonly cancel?: readonly string[]
+  readonly send?: readonly Task[]
+}
+
+/** There are few keys and names, so that the tasks of different callers meet. */
+const keys = ['x', 'y', 'z']
+const names = ['red', 'green', 'blue']
+/** More follow-ups than the owner reads from home at once. */
+const burstSize = 1_100
+
+const delayMs = (random: Random): number => 1 + random.int(random.pick([20, 300, 3_000]))
+
+/** Returns a task that sends nothing. The larger numbers of failures turn the task into a dead letter. */
+function leaf(label: string, random: Random, kinds: readonly Task['kind'][] = [...publicKinds, 'call']): Task {
+  const kind = random.pick(kinds)
+  return {
+    label,
+    kind,
+    key: random.pick(keys),
+    ...(random.chance(0.15) && { fails: random.pick([1, 1, 2, 4]) }),
+    ...(kind === 'call' && random.chance(0.4) && { callFails: random.pick([1, 2, 3, 4]) }),
+  }
+}
+
+function tree(label: string, random: Random, depth: number): Task {
+  return {
+    ...leaf(label, random),
+    ...(random.chance(0.4) && { afterMs: delayMs(random) }),
+    ...(random.chance(0.3) && { name: random.pick(names) }),
+    ...(random.chance(0.2) && { cancel: [random.pick(names)] }),
+    ...(random.chance(0.05) && { rejects: true }),
+    send: Array.from({ length: random.int(depth + 1) }, (_, n) => tree(`${label}.${n}`, random, depth - 1)),
+  }
+}
+
+/** Returns a named follow-up, and another one that cancels or replaces it at about its due time. */
+function race(label: string, random: Random): Task[] {
+  const afterMs = random.chance(0.3) ? 0 : delayMs(random)
+  const named = { ...leaf(`${label}.named`, random, [...publicKinds, 'call', 'call']), name: label, afterMs }
+  const rival = {
+    ...leaf(`${label}.rival`, random, publicKinds),
+    afterMs: Math.max(0, afterMs + random.pick([-200, -10, -3, -1, 0, 0, 0, 2, 30, 1_000])),
+    ...(random.chance(0.6) ? { cancel: [label] } : { send: [{ ...leaf(`${label}.newer`, random), name: label, afterMs }] }),
+  }
+  return random.shuffle([named, rival])
+}
+
+/** Returns follow-ups without a delay, each of which sends the next one. */
+function chain(label: string, random: Random, length: number): Task[] {
+  return length === 0 ? [] : [{ ...leaf(`${label}.${length}`, random), send: chain(label, random, length - 1) }]
+}
+
+function followUpsOf(label: string, random: Random): Task[] {
+  const several = (count: number, make: (label: string) => Task | Task[]): Task[] =>
+    Array.from({ length: count }, (_, n) => make(`${label}.${n}`)).flat()
+  if (random.chance(0.005)) {
+    const afterMs = random.pick([0, 100])
+    return several(burstSize, (each) => ({ label: each, kind: 'table', key: random.pick(keys), afterMs }))
+  }
+  return random.pick([
+    () => several(1 + random.int(3), (each) => tree(each, random, 2)),
+    () => several(1 + random.int(4), (each) => race(each, random)),
+    () => several(2 + random.int(8), (each) => leaf(each, random)),
+    () => chain(label, random, 2 + random.int(6)),
+  ])()
+}
+
+/** Returns the task of a caller. It never becomes a dead letter, because the caller would get status 500. */
+export const callerTask = (id: string, random: Random): Task => ({
+  ...leaf(id, random, publicKinds),
+  fails: random.pick([0, 0, 0, 0, 1, 2]),
+  send: followUpsOf(id, random),
+})
