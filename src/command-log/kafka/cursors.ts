@@ -84,7 +84,8 @@ export class Cursors {
     const known = [...this.#positions()].filter(([lane]) => lane.startsWith(`${topic}/`))
     const isSame = known.some(([, position]) => position.startsWith(topicId))
     if (known.length > 0 && !isSame) {
-      const ends = known.slice(0, namedMax).map(([lane, position]) => `${lane} from offset ${Math.max(0, offsetIn(position).offset)}`)
+      const sorted = [...known].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
+      const ends = sorted.slice(0, namedMax).map(([lane, position]) => `${lane} from offset ${Math.max(0, offsetIn(position).offset)}`)
       const description = `The topic '${topic}' was recreated. Any messages of the old topic in ${ends.join(', ')}${known.length > namedMax ? ' …' : ''} to its end were not read`
       const isAtStart = known.every(([lane]) => !this.all.has(lane))
       if (!this.#skipOrRecordGap(known[0] as [string, string], description, isAtStart)) return
