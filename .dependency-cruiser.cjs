@@ -34,6 +34,7 @@ const mayImport = {
   edge: ['app', 'link', 'observe', 'admin', 'process'],
 
   client: [],
+  console: ['client'],
   balance: ['connections', 'admin'],
   'dev-servers': ['connections', 'command-log'],
   testing: ['connections', 'databases', 'lock', 'queue', 'transaction', 'app', 'home', 'owner', 'process', 'dev-servers'],
@@ -147,9 +148,10 @@ module.exports = {
     },
     {
       name: 'published-code-has-its-packages',
-      comment: 'A package that src imports is a dependency or a peer, not a tool of development.',
+      comment:
+        'A package that src imports is a dependency or a peer, not a tool of development. The console is built with its libraries inside.',
       severity: 'error',
-      from: { path: '^src/', pathNot: forTests },
+      from: { path: '^src/', pathNot: [...forTests, '^src/console/'] },
       to: { dependencyTypes: ['npm-dev', 'npm-no-pkg', 'npm-unknown'], dependencyTypesNot: ['npm-peer', 'npm-optional', 'type-only'] },
     },
     {

@@ -18,7 +18,7 @@ const steps = {
   promises: { about: 'promises that nobody awaits', commands: [tool('oxlint/bin/oxlint', '--type-aware')] },
   types: {
     about: 'types of source, tests, examples, benches and scripts',
-    commands: [tool('typescript-7/bin/tsc', '-p', 'tsconfig.json'), tool('typescript-7/bin/tsc', '-p', 'scripts/tsconfig.json')],
+    commands: ['.', 'scripts', 'src/console'].map((folder) => tool('typescript-7/bin/tsc', '-p', `${folder}/tsconfig.json`)),
   },
   unused: { about: 'unused files, exports and packages', commands: [tool('knip/bin/knip.js', '--no-progress')] },
   imports: { about: 'direction of imports', commands: [['scripts/check-imports.mjs']] },

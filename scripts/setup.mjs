@@ -14,6 +14,8 @@ import { fileURLToPath } from 'node:url'
 
 const compiler = 'node_modules/typescript-7/bin/tsc'
 const bundler = 'scripts/bundle.mjs'
+const consoleBuilder = 'scripts/build-console.mjs'
+const consoleFiles = 'dist/console/files.json'
 
 const [major, minor] = process.versions.node.split('.').map(Number)
 if (major < 20 || (major === 20 && minor < 20)) {
@@ -46,8 +48,12 @@ function build() {
   for (const file of sources.filter((each) => each.endsWith('.cjs') && !each.includes('test-support')))
     if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
+  // The console also imports some files of other folders, whose changes the compiler records.
+  const consoleSources = sources.filter((file) => file.startsWith('console')).map((file) => `src/${file}`)
+  if (Math.max(...[...consoleSources, 'dist/.tsbuildinfo', consoleBuilder].map(changedAt)) > changedAt(consoleFiles))
+    run(process.execPath, consoleBuilder)
   // The bundler writes `here.cjs` last, so the time of that file is the time of the last complete bundle.
-  if (Math.max(...['dist/.tsbuildinfo', 'package.json', bundler].map(changedAt)) > changedAt('dist/bundle/process/here.cjs'))
+  if (Math.max(...['dist/.tsbuildinfo', 'package.json', bundler, consoleFiles].map(changedAt)) > changedAt('dist/bundle/process/here.cjs'))
     run(process.execPath, bundler)
 }
 
@@ -62,7 +68,7 @@ function buildElsewhere() {
     process.chdir(root)
     fs.rmSync(folder, { recursive: true, force: true })
   })
-  for (const name of ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', bundler])
+  for (const name of ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', bundler, consoleBuilder])
     fs.cpSync(name, path.join(folder, name), { recursive: true })
   process.chdir(folder)
   build()

@@ -24,19 +24,26 @@ interface Running {
 
 /**
  * A function that creates a contender, which sends requests to the given route. All contenders that the same function
- * creates share one server.
+ * creates share one server. `alongside` runs during each measurement, until its signal aborts.
  */
-export type Contenders = (route: string, connections: number, seconds: number) => ContenderFactory
+export type Contenders = (
+  route: string,
+  connections: number,
+  seconds: number,
+  alongside?: (url: string, signal: AbortSignal) => Promise<void>,
+) => ContenderFactory
 
 export function contendersOf(workload: Workload, start: (workplace: BenchContext) => Promise<Running>): Contenders {
   const server = shared(start)
   let acknowledged = 0
-  return (route, connections, seconds) => async (workplace) => {
+  return (route, connections, seconds, alongside) => async (workplace) => {
     const { url, readSums } = await server.enter(workplace)
     return {
       async run({ quick, signal }) {
         const load = { url, route, connections, seconds: quick ? 0.2 : seconds, settings: workload.settings, signal }
-        const { perSecond, committed, p50Ms, p99Ms } = await runWrk(load)
+        const ended = new AbortController()
+        const measuring = runWrk(load).finally(() => ended.abort())
+        const [{ perSecond, committed, p50Ms, p99Ms }] = await Promise.all([measuring, alongside?.(url, ended.signal)])
         acknowledged += committed
         verify(await readSums(), acknowledged)
         return { value: perSecond, p50Ms, p99Ms }

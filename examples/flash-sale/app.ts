@@ -22,7 +22,7 @@ const stockDatabase = await databaseOf(
 
 // `number` records the order in which the rows were written. `id` has no unique
 // index, so that the demo can check that Headrace never applies an order twice.
-const ordersDatabase = await databaseOf(
+export const ordersDatabase = await databaseOf(
   'orders',
   ({ counter, exactly }) => `create table if not exists orders (
     number ${counter},
@@ -47,7 +47,7 @@ type Item = { sku: string; price: number; remaining: number }
 type Order = { id: string; sku: string; buyer: string; quantity: number; price: number; position: number }
 type Wallet = { buyer: string; balance: number }
 
-const stock = table<Item>(stockDatabase, 'stock').key('sku')
+export const stock = table<Item>(stockDatabase, 'stock').key('sku')
 const wallets = table<Wallet>(walletDatabase, 'wallet').key('buyer')
 // Commands only insert orders, so this table needs no key.
 const orders = table<Order>(ordersDatabase, 'orders')
@@ -130,6 +130,6 @@ export const walletShow = query('wallet.show', {
 })
 
 // The home database stores ids, outcomes and waiting commands. If no database is a SQLite file, Headrace chooses the home database itself.
-const home = [ordersDatabase, stockDatabase, walletDatabase].find(({ engine }) => engine === 'sqlite')
+export const home = [ordersDatabase, stockDatabase, walletDatabase].find(({ engine }) => engine === 'sqlite')
 
 export default defineApp({ name: 'flash-sale', home, commands: [buy, putStock, putWallet], queries: [stockLeft, walletShow] })

@@ -20,10 +20,18 @@ export interface GuardOptions {
   readonly token?: string | undefined
 }
 
+/** The secrets that give access to a server: its admin token, or else its admin keys. */
+export interface AdminSecrets {
+  /** Returns the secrets that are valid now. */
+  current(): readonly string[]
+  /** Returns the message for a caller that has sent no valid secret. */
+  refusal(): string
+}
+
 /** The minimum length of an admin token. A shorter token could be guessed. */
 const tokenLengthMin = 16
-/** Headers which show that a request came through a proxy or from a browser. */
-const proxyOrBrowserHeaders = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via', 'origin', 'sec-fetch-site']
+const proxyHeaders = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via']
+const browserHeaders = ['origin', 'sec-fetch-site']
 
 const keyWriteFailure = 'Nobody can use /admin, since the node could not write its key'
 const keyWriteRemedy = 'Start the node with an admin token, or with XDG_STATE_HOME set to a directory that its user owns.'
@@ -34,27 +42,31 @@ const noKeyMessage = `${keyWriteFailure}. ${keyWriteRemedy}`
  * is read. Throws 'option-invalid' if the token is too short.
  */
 export function guardAdminRoutes(fastify: FastifyInstance, { token }: GuardOptions): void {
-  if (token !== undefined && (typeof token !== 'string' || token.length < tokenLengthMin))
-    throw new HeadraceError('option-invalid', `The admin token must have at least ${tokenLengthMin} characters.`)
-  const refusalOf = token === undefined ? createKeyCheck(fastify) : createTokenCheck(token)
+  const secrets = adminSecrets(fastify, token, (error) =>
+    // Emit a process warning, because the server may have no logger.
+    process.emitWarning(escapeForDisplay(`${keyWriteFailure} (${errorMessage(error)}). ${keyWriteRemedy}`), { code: 'HEADRACE_ADMIN_KEY' }),
+  )
   fastify.addHook('onRequest', async (request) => {
-    const refusal = refusalOf(request)
-    if (refusal !== null) throw new HeadraceError('admin-refused', refusal)
+    if (token === undefined && (!isLocalRequest(request) || browserHeaders.some((field) => request.headers[field] !== undefined)))
+      throw new HeadraceError(
+        'admin-refused',
+        'This node has no admin token, so it accepts admin requests only from its own machine: at localhost or a loopback address, and not through a proxy or a browser. Send the request from that machine, or start the node with an admin token and send the token.',
+      )
+    if (!secrets.current().some((secret) => isSameSecret(bearerOf(request), secret)))
+      throw new HeadraceError('admin-refused', secrets.refusal())
   })
 }
 
-/** Returns the error message for a request that is refused, or null if the request is allowed. */
-type AccessCheck = (request: FastifyRequest) => string | null
-
-function createTokenCheck(token: string): AccessCheck {
-  return (request) => (hasBearerSecret(request, token) ? null : "Send the admin token of the node, as 'Authorization: Bearer TOKEN'.")
+/** Throws 'option-invalid' if the token is too short. `onKeyFailure` is called if the key file cannot be written at startup. */
+export function adminSecrets(fastify: FastifyInstance, token: string | undefined, onKeyFailure: (error: unknown) => void): AdminSecrets {
+  if (token === undefined) return keepAdminKeys(fastify, onKeyFailure)
+  if (typeof token !== 'string' || token.length < tokenLengthMin)
+    throw new HeadraceError('option-invalid', `The admin token must have at least ${tokenLengthMin} characters.`)
+  return { current: () => [token], refusal: () => "Send the admin token of the node, as 'Authorization: Bearer TOKEN'." }
 }
 
-/**
- * Creates the access check that uses the admin key file. The file exists while the server listens. A node that cannot
- * write the file still serves commands and queries.
- */
-function createKeyCheck(fastify: FastifyInstance): AccessCheck {
+/** Keeps the admin key file while the server listens. A node that cannot write the file still serves commands and queries. */
+function keepAdminKeys(fastify: FastifyInstance, onFailure: (error: unknown) => void): AdminSecrets {
   const writtenKeys = new Map<Listener, string>()
   let isClosed = false
   fastify.addHook('onListen', (done) => {
@@ -62,10 +74,7 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
     try {
       for (const listener of listeners) writtenKeys.set(listener, writeAdminKey(listener))
     } catch (error) {
-      // Emit a process warning, because the server may have no logger.
-      process.emitWarning(escapeForDisplay(`${keyWriteFailure} (${errorMessage(error)}). ${keyWriteRemedy}`), {
-        code: 'HEADRACE_ADMIN_KEY',
-      })
+      onFailure(error)
     }
     done()
   })
@@ -77,41 +86,42 @@ function createKeyCheck(fastify: FastifyInstance): AccessCheck {
     isClosed = true
     done()
   })
-  return (request) => {
-    if (!isLocalRequest(request))
-      return 'This node has no admin token, so it accepts admin requests only from its own machine: at localhost or a loopback address, and not through a proxy or a browser. Send the request from that machine, or start the node with an admin token and send the token.'
-    // Accept an admin key (the secret for admin requests) only if this HTTP server has written its key file. A client may have
-    // sent an older key to another process that listened on the same port in the meantime.
-    const currentKeys = [...writtenKeys.keys()].map((listener) => ({ listener, key: readTrustedAdminKey(listener) }))
-    if (currentKeys.some(({ key }) => hasBearerSecret(request, key))) return null
-    const [first] = currentKeys
-    if (first === undefined) return noKeyMessage
-    try {
-      // Write a new admin key if the key file is missing. A cleanup job may have deleted the file.
-      for (const { listener, key } of currentKeys) if (key === null && !isClosed) writtenKeys.set(listener, writeAdminKey(listener))
-    } catch {
-      return noKeyMessage
-    }
-    return `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in ${keyFileDisplayPath(first.listener)}.`
+  return {
+    // Accept a key only if this server has written its key file. A client may have sent an older key to another process that
+    // listened on the same port in the meantime.
+    current: () => [...writtenKeys.keys()].flatMap((listener) => readTrustedAdminKey(listener) ?? []),
+    refusal() {
+      const [first] = writtenKeys.keys()
+      if (first === undefined) return noKeyMessage
+      try {
+        // Write a new admin key if the key file is missing. A cleanup job may have deleted the file.
+        for (const listener of writtenKeys.keys())
+          if (readTrustedAdminKey(listener) === null && !isClosed) writtenKeys.set(listener, writeAdminKey(listener))
+      } catch {
+        return noKeyMessage
+      }
+      return `Send 'Authorization: Bearer KEY'. The user who runs the node has the key in ${keyFileDisplayPath(first)}.`
+    },
   }
 }
 
-function hasBearerSecret({ headers }: FastifyRequest, secret: string | null): boolean {
-  const sent = /^bearer +(.*)$/i.exec(headers.authorization ?? '')?.[1] ?? ''
-  return secret !== null && timingSafeEqual(digest(sent), digest(secret))
-}
+export const bearerOf = ({ headers }: FastifyRequest): string => /^bearer +(.*)$/i.exec(headers.authorization ?? '')?.[1] ?? ''
+
+/** Compares two secrets in constant time. */
+export const isSameSecret = (sent: string, secret: string): boolean => timingSafeEqual(digest(sent), digest(secret))
 
 function digest(text: string): Buffer {
   return createHash('sha256').update(text).digest()
 }
 
-function isLocalRequest({ headers, socket }: FastifyRequest): boolean {
+/** Returns true if a request comes from this machine, under a loopback name, and not through a proxy. */
+export function isLocalRequest({ headers, socket }: FastifyRequest): boolean {
   // Check the Host header too, because anyone can point their own domain name to a loopback address (DNS rebinding).
-  const host = /^(?:\[(.+)\]|([^:]+))(?::\d*)?$/.exec(headers.host ?? '')
+  const host = /^(?:\[(.+)\]|([^:]+))(?::\d*)?$/.exec(String(headers.host ?? headers[':authority'] ?? ''))
   const name = (host?.[1] ?? host?.[2] ?? '').toLowerCase()
   return (
     isLoopback(socket.remoteAddress ?? '') &&
     (name === 'localhost' || isLoopback(name)) &&
-    proxyOrBrowserHeaders.every((field) => headers[field] === undefined)
+    proxyHeaders.every((field) => headers[field] === undefined)
   )
 }

@@ -41,15 +41,22 @@ export function keyFileDisplayPath(listener: Listener): string {
 
 /** Writes a new admin key to its file and returns the key. Throws if a file system operation fails. */
 export function writeAdminKey(listener: Listener): string {
+  const key = randomBytes(32).toString('base64url')
+  writeStateFile(keyFileName(listener), `${key}\n`)
+  return key
+}
+
+/** Writes a file that only this user can read into the state directory, and returns its path. */
+export function writeStateFile(name: string, text: string): string {
   makeFolder(folder())
   restrictAccess(folder())
-  const key = randomBytes(32).toString('base64url')
-  // Write a new file and rename it, so that the key file does not inherit the mode, the owner or the links of an old file.
-  const temporaryFile = `${keyFilePath(listener)}.${randomBytes(6).toString('hex')}`
+  const path = join(folder(), name)
+  // Write a new file and rename it, so that the file does not inherit the mode, the owner or the links of an old file.
+  const temporaryFile = `${path}.${randomBytes(6).toString('hex')}`
   try {
-    writeFile(temporaryFile, `${key}\n`)
-    renameSync(temporaryFile, keyFilePath(listener))
-    return key
+    writeFile(temporaryFile, text)
+    renameSync(temporaryFile, path)
+    return path
   } finally {
     rmSync(temporaryFile, { force: true })
   }

@@ -11,6 +11,7 @@ Examples:
   headrace demo flash-sale --kill 3      see what Headrace does
   headrace new shop                      create a small working project
   headrace start app.ts                  serve an app on http://127.0.0.1:8080
+  headrace console                       open its console in the browser
   headrace run worker.ts                 run any TypeScript program
   headrace load post.like --input '{ post: "p", fan: "f" + i }'
   headrace balance --node http://10.0.0.5:8080   HAProxy in front of all nodes
@@ -32,6 +33,7 @@ ${exitCodesHelp}`
 const commands: Readonly<Record<string, () => Promise<(program: Command) => void>>> = {
   new: async () => (await import('./new/command.ts')).addNew,
   start: async () => (await import('./start/command.ts')).addStart,
+  console: async () => (await import('./console/command.ts')).addConsole,
   run: async () => (await import('./run/command.ts')).addRun,
   demo: async () => (await import('./demo/command.ts')).addDemo,
   load: async () => (await import('./load/command.ts')).addLoad,

@@ -31,6 +31,7 @@ import {
 } from '../link/contract.ts'
 import { finding, quotedCharactersMax, asSentence } from '../link/doctor-report-contract.ts'
 import { nodeFindings } from '../link/cluster-diagnostics.ts'
+import { componentOperations } from '../link/component-attention.ts'
 import { callOperation, createOperations } from '../link/forward.ts'
 import { ownerExitedError } from '../link/outbound-calls.ts'
 import { validateCommand } from '../owner/admission/validate.ts'
@@ -381,12 +382,14 @@ export class NodeLink implements Link, CommandHolder {
     const { home, services, host } = this.#dependencies
     const healthMetrics = new NodeHealthMetrics(this.#dependencies.name, home, this.#ownership)
     const { metrics, openapi, databases } = { ...noServices, ...services }
+    const callOwner = (name: keyof Operations, args: readonly unknown[]): Promise<unknown> =>
+      this.#callOwner((owner) =>
+        routingRules[name].once ? callOperation(owner, name, args).catch(rethrowAsUncertain) : callOperation(owner, name, args),
+      )
     return {
-      ...createOperations(ownerOperationNames, (name, args) =>
-        this.#callOwner((owner) =>
-          routingRules[name].once ? callOperation(owner, name, args).catch(rethrowAsUncertain) : callOperation(owner, name, args),
-        ),
-      ),
+      ...createOperations(ownerOperationNames, callOwner),
+      // Only the owner has the app's own queues open, so a standby node adds the components of the owner's process to its own.
+      ...componentOperations({ process: 'owner', operations: createOperations(['componentAttention', 'actOnComponents'], callOwner) }),
       status: () => this.status(),
       readiness: async () => this.#readiness,
       metrics,

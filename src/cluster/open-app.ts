@@ -8,6 +8,7 @@ import type { OpenHome } from '../home/contract.ts'
 import type { LastBatchStore, NodeIdentity } from '../home/cluster-contract.ts'
 import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
 import { openReaders } from '../home/open-query-readers.ts'
+import { componentOperations } from '../link/component-attention.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
 import { databasesOperation } from '../owner/health/database-probes.ts'
@@ -106,7 +107,7 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     ...ownerOptions
   } = options
   const openLoader = (): Promise<QueryLoader> => checkTables(options).then(open)
-  const services = { ...baseServices, databases: databasesOperation(definition.databases) }
+  const services = { ...baseServices, ...componentOperations(), databases: databasesOperation(definition.databases) }
   const authenticator = new Authenticator(identify, definition.options.queriesMax)
   const { nodeName = nodeIdentity.name, linkHost, linkPort } = definition.options
   const home = await shareHome(homeOptions(options), { ...nodeIdentity, name: nodeName }, lastBatchStore)

@@ -180,6 +180,8 @@ export interface LockHolder {
 export interface Participant {
   readonly name: string
   readonly engine: string
+  /** Identifies the server, the database and the schema, so that operators see each item once. Contains no password. */
+  readonly location?: string | undefined
   /** True if a branch can be prepared. A participant that cannot prepare must be home, or the only participant. */
   readonly canPrepare: boolean
   /** True if the participant can store a decision in the transaction of a branch. */

@@ -13,7 +13,18 @@ interface ProgramPackage {
   readonly debianPackage: string
 }
 
-type OtherProgram = 'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl' | 'prometheus' | 'etcd' | 'kcat' | 'java' | 'maven'
+type OtherProgram =
+  | 'pgbouncer'
+  | 'amqp-publish'
+  | 'haproxy'
+  | 'nginx'
+  | 'openssl'
+  | 'prometheus'
+  | 'etcd'
+  | 'kcat'
+  | 'java'
+  | 'maven'
+  | 'chromium'
 
 const programPackages: Readonly<Record<ServerKind | OtherProgram, ProgramPackage>> = {
   redis: { programs: ['redis-server'], debianPackage: 'redis-server' },
@@ -29,6 +40,7 @@ const programPackages: Readonly<Record<ServerKind | OtherProgram, ProgramPackage
   'prometheus': { programs: ['prometheus', 'promtool'], debianPackage: 'prometheus' },
   'etcd': { programs: ['etcd', 'etcdctl'], debianPackage: 'etcd-server etcd-client' },
   'kcat': { programs: ['kcat'], debianPackage: 'kcat' },
+  'chromium': { programs: ['chromium'], debianPackage: 'chromium' },
   'java': { programs: ['java'], debianPackage: 'default-jre-headless' },
   'maven': { programs: ['mvn'], debianPackage: 'maven' },
 }

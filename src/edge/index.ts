@@ -3,6 +3,7 @@
 // can refer to them.
 export type { FastifyBaseLogger, FastifyInstance, FastifyTypeProviderDefault, RawServerDefault } from 'fastify'
 export { edgeTable, type EdgeLimits, type EdgeOptions, type LogLevel, type ServerOptions, serverTable } from './options.ts'
+export type { ConsoleOptions } from './console/options.ts'
 export type { OperationsOptions } from './server/operator-port.ts'
 export { headrace, type HeadraceOptions } from './plugin.ts'
 export type { Problem } from './routes/problem-document.ts'

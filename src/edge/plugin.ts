@@ -31,6 +31,7 @@ import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { escapeForDisplay } from '../std/text/escape.ts'
 import { onListening } from './server/address.ts'
 import { createIdleSweeper } from './server/connections.ts'
+import { checkConsoleOptions, type ConsoleOptions, registerConsoleBesideCallers } from './console/options.ts'
 import type { ServedApp } from './contract.ts'
 import type { Edge } from './edge.ts'
 import { checkOperationsOptions, openOperatorPort, type OperationsOptions } from './server/operator-port.ts'
@@ -45,20 +46,26 @@ export interface HeadraceOptions extends EdgeOptions {
   readonly prefix?: string
   /**
    * Opens a separate port for operators, in addition to your server's port. It serves /livez, /readyz, /metrics and
-   * /openapi.json, and /admin for `headrace dlq` and `headrace balance`. Default: no separate port.
+   * /openapi.json, /console/, and /admin for `headrace dlq` and `headrace balance`. Default: no separate port.
    */
   readonly operations?: OperationsOptions | undefined
+  /**
+   * The console is at /console/ on the operations port. Without that port, or if this option is true or an object, it
+   * is at `prefix`/console/ in your server. False turns the console off.
+   */
+  readonly console?: boolean | ConsoleOptions | undefined
 }
 
-const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, prefix, operations, ...edgeOptions }) => {
+const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, prefix, operations, console, ...edgeOptions }) => {
   const limits = resolveEdgeOptions(edgeOptions, process.env)
   if (operations !== undefined) checkOperationsOptions(operations)
+  checkConsoleOptions(console)
   const served = toServedApp(app, fastify.log)
   const lifetime = new Lifetime()
   const release = (): Promise<void> => lifetime.close(() => served.release())
   fastify.addHook('onClose', release)
   try {
-    await mount(fastify, { served, lifetime, limits, prefix, operations })
+    await mount(fastify, { served, lifetime, limits, prefix, operations, console })
   } catch (error) {
     // Release the app here, because a server that failed to start is never closed. The app's child processes would otherwise keep
     // this process alive.
@@ -73,9 +80,13 @@ interface MountDependencies {
   readonly limits: EdgeLimits
   readonly prefix: string | undefined
   readonly operations: OperationsOptions | undefined
+  readonly console: HeadraceOptions['console']
 }
 
-async function mount(fastify: FastifyInstance, { served, lifetime, limits, prefix, operations }: MountDependencies): Promise<void> {
+async function mount(
+  fastify: FastifyInstance,
+  { served, lifetime, limits, prefix, operations, console }: MountDependencies,
+): Promise<void> {
   const callersOnly = operations?.exclusive === true
   const hasOwnPrefix = prefix !== undefined && prefix !== '' && prefix !== '/'
   if (served.apart) await awaitLoad(served, fastify, lifetime)
@@ -87,13 +98,16 @@ async function mount(fastify: FastifyInstance, { served, lifetime, limits, prefi
     callersOnly,
     notFound: hasOwnPrefix,
   })
+  registerConsoleBesideCallers(fastify, edge, console, operations, { isGuest: true })
   // Start the app in the background, because recovery may take longer than Fastify's plugin timeout. Until the app has started,
   // the routes respond with 503, and /readyz reports the reason.
   if (served.apart) detach(startAndMonitor(served, edge, lifetime))
   const sweep = createIdleSweeper(fastify.server, lifetime)
   fastify.addHook('preClose', async () => sweep())
   const operatorPort =
-    operations === undefined ? null : await openOperatorPort(edge, operations, { pluginPrefix: edge.prefix, callers: fastify.server })
+    operations === undefined
+      ? null
+      : await openOperatorPort(edge, operations, { pluginPrefix: edge.prefix, callers: fastify, hasConsole: console !== false })
   if (operatorPort !== null) fastify.addHook('onClose', () => operatorPort.close())
   onListening(fastify.server, (url) => served.listens(url + edge.prefix, operatorPort?.url ?? null))
 }

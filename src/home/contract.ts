@@ -14,6 +14,7 @@ import type { Decision, DecisionLog } from '../databases/participant-contract.ts
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 import type { HealthProbe } from '../std/async/health-probe.ts'
 import type { FollowUpChanges, FollowUpOrigin, FollowUpStore } from './follow-up-contract.ts'
+import type { EntrySearch, OutcomeSearch, OutcomeSummary, SearchPage } from './history-contract.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
@@ -358,6 +359,21 @@ export interface ServerHealth {
   probeOnce(mayWrite: boolean): Promise<void>
 }
 
+/** The searches for operators (see history-contract.ts). */
+export interface HistoryStore {
+  /**
+   * Searches the outcomes in about the reverse order of their commits. Outcomes that are committed after the first page
+   * do not shift the later pages. Throws 'parameter-invalid' if `before` did not come from this kind of home.
+   */
+  outcomes(search: OutcomeSearch): Promise<SearchPage<OutcomeSummary, string>>
+  /** Searches the waiting commands, including the parked ones, from the highest position down. */
+  waiting(search: EntrySearch): Promise<SearchPage<Entry, number>>
+  /** Searches the dead letters, from the highest position down. */
+  deadLetters(search: EntrySearch): Promise<SearchPage<DeadLetter, number>>
+  /** Returns the waiting commands that home stores under the given ids. */
+  waitingWithIds(ids: readonly string[]): Promise<Entry[]>
+}
+
 export interface Home {
   /** The first command position that this owner may assign. */
   readonly firstPosition: number
@@ -370,6 +386,7 @@ export interface Home {
   /** The command that was running alone when the previous owner stopped, or null if no command was. */
   readonly lastAttempted: Entry | null
   readonly followUps: FollowUpStore
+  readonly history: HistoryStore
 
   /**
    * Persists commands in the given order. Skips and returns the commands whose id home already has. Suspects are parked

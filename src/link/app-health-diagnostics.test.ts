@@ -7,6 +7,7 @@ import { RemoteDatabase } from '../../test/support/server-homes.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { type App, accept, command, defineApp } from '../index.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
+import { listAttention } from './attention.ts'
 import type { NodeStatus } from './contract.ts'
 import { diagnose, type DiagnosedNode } from './app-health-diagnostics.ts'
 import type { Finding } from './doctor-report-contract.ts'
@@ -37,7 +38,7 @@ test('reports the dead letter that blocks a key and its error, also after a rest
       found: `The key "a", with 1 command waiting, is blocked by a dead letter of 'note.run': handler-failed: note 13 is poisoned.`,
       remedy: expect.stringContaining('headrace dlq redrive 1 '),
     },
-    { check: 'dead-letters', level: 'error', found: expect.stringMatching(/^1 dead letter\..*note 13 is poisoned/) },
+    { check: 'dead-letters', level: 'error', found: expect.stringMatching(/^1 dead letter with .*note 13 is poisoned/) },
   ]
   const first = await blockedByDeadLetter(dataDir)
   expect(await problems(examined(first))).toMatchObject(expected)
@@ -67,8 +68,14 @@ test('groups errors that differ only in their ids, and suggests a redrive of onl
   expect(await problems(examined(app))).toMatchObject([
     { details: { count: 3 }, remedy: expect.stringMatching(/redrive --all --command note\.run --error 'note # is poisoned'$/) },
     { details: { count: 2 } },
-    { found: '5 dead letters. 3 with handler-failed: note # is poisoned.' },
+    { found: '5 dead letters. 3 with errors like handler-failed: note 1 is poisoned.' },
   ])
+})
+
+test('counts the dead letters only once if they all have the same error', async () => {
+  const app = await startForTest(createNotesApp({ does: () => 'throw', retries: 0 }).app)
+  await sendCommand(app, 'note.run', { key: 'a', value: 1 }).outcome
+  expect(await problems(examined(app))).toMatchObject([{ found: '1 dead letter with handler-failed: note 1 is poisoned.' }])
 })
 
 test('reports that events are waiting for an unavailable queue, until the queue recovers', async () => {
@@ -77,7 +84,11 @@ test('reports that events are waiting for an unavailable queue, until the queue 
     if (isUnavailable) throw new HeadraceError('engine-unavailable', 'The broker is away.')
     return messages.map(() => 'kept')
   }
-  const queue = { engine: 'memory', declare: async () => ({ partitions: 1, append }), close: async () => {} } as never
+  const queue = {
+    engine: 'memory',
+    declare: async () => ({ partitions: 1, append, groups: async () => [] }),
+    close: async () => {},
+  } as never
   const place = command('place', {
     input: z.number(),
     key: () => 'k',
@@ -130,6 +141,10 @@ test('reports a SQLite file that another process has locked, and a transaction t
   const first = async (app: App): Promise<string> => (await problems(examined(app))).map(({ check, found }) => `${check} ${found}`)[0] ?? ''
   await expect.poll(() => first(held), pollOptions).toMatch(/^home Another process has locked one of the app's SQLite files/)
   await expect.poll(() => first(doubting), pollOptions).toMatch(/^in-doubt 1 transaction .*'wallet'/)
+  expect((await problems(examined(doubting))).filter(({ check }) => check === 'in-doubt')).toHaveLength(1)
+  expect((await listAttention(forward(() => doubting.link).operations, 5)).flatMap(({ items }) => items)).toMatchObject([
+    { name: 'wallet', message: expect.stringContaining("Bring back 'wallet'"), actions: [] },
+  ])
   other.exec('rollback')
   remote.fault = () => null
   await Promise.all([outcome, confirmed])

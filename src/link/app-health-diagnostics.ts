@@ -6,14 +6,17 @@
  */
 import type { DeadLetter } from '../home/contract.ts'
 import { pluralize } from '../std/text/format.ts'
-import { fieldOf } from '../std/errors/thrown-values.ts'
 import { timedOut } from '../std/async/timeout.ts'
+import { groupBy } from '../std/collections/group-by.ts'
+import type { ComponentGroup, ComponentKind } from './attention-contract.ts'
+import { type ComponentOperations, listComponents } from './component-attention.ts'
 import type { NodeStatus, Operations, OwnerStatus } from './contract.ts'
 import {
   type ProbeResult,
   runProbe,
   type Finding,
   finding,
+  isUnknownCall,
   type Level,
   quotedCharactersMax,
   type Report,
@@ -27,26 +30,37 @@ const responseMsMax = 4_000
 /** The maximum number of dead letters to read from an owner that runs an earlier release. */
 const legacyDeadLettersMax = 100
 
-export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'>
+export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'> &
+  Partial<ComponentOperations>
 
 /** The order of the findings in the report. A problem found by an earlier check may be the cause of the problems found by later checks. */
 const checkOrder = [
   ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'events', 'blocked-keys', 'dead-letters'],
-  ...['dead-events', 'commands', 'slow-command', 'tenants', 'engine', 'draining', 'troubles', 'ready'],
+  ...['dead-events', 'dead-messages', 'parked-sagas', 'commands', 'slow-command', 'tenants', 'engine', 'draining', 'troubles', 'ready'],
 ]
+const componentChecks: Readonly<Record<ComponentKind, { readonly check: string; readonly one: string; readonly many?: string }>> = {
+  'dead-message': { check: 'dead-messages', one: 'dead message' },
+  'transaction': { check: 'in-doubt', one: 'transaction in doubt', many: 'transactions in doubt' },
+  'saga': { check: 'parked-sagas', one: 'parked run' },
+}
+/** The maximum number of places that a check names, such as the groups that have dead messages. */
+const placesMax = 5
 const urgency: Readonly<Record<Level, number>> = { error: 0, warn: 1, unknown: 2, info: 3, ok: 3 }
 
 export async function diagnose(node: DiagnosedNode): Promise<Report> {
   const probe = <T>(request: () => Promise<T>): Promise<ProbeResult<T>> => runProbe(request, responseMsMax)
-  const [status, nodes, databases, problems] = await Promise.all([
+  const [status, nodes, databases, problems, components] = await Promise.all([
     probe(() => node.status()),
     probe(() => node.nodes()),
     probe(() => node.databases()),
     probe(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? legacyOwnerFindings(node) : Promise.reject(error)))),
+    // Request no items, because RabbitMQ holds a group's dead messages while it lists them.
+    node.componentAttention === undefined ? [] : listComponents(node as ComponentOperations, 0),
   ])
   // A running node serves the list of nodes from memory. So if not even the request for that list gets a response, the node's
   // process is down or hanging.
-  if (!('answer' in status || 'answer' in nodes || 'answer' in problems)) return reportOf(noProcessFindings(nodes))
+  if (!('answer' in status || 'answer' in nodes || 'answer' in problems))
+    return reportOf([...noProcessFindings(nodes), ...componentFindings(components)])
   const databaseFindings =
     'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
   // If a fresh database probe has found an error, omit the database problem that the owner recorded earlier.
@@ -55,6 +69,8 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
     ...databaseFindings,
     ...nodeListFindings(nodes, databaseFindings),
     ...('answer' in problems ? problems.answer.filter(isNew) : [problemsUnknownFinding(problems.reason)]),
+    ...componentFindings(components),
+    ...unreadComponentFindings(components),
     readinessFinding(status, nodes),
   ]
   const rank = ({ check }: Finding): number => (checkOrder.includes(check) ? checkOrder.indexOf(check) : checkOrder.indexOf('troubles'))
@@ -64,8 +80,36 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
 /** Returns true for a failed probe of a database. An error about a database's engine does not mean that the database is down. */
 const isDatabaseFailure = ({ check, level }: Finding): boolean => check === 'database' && level === 'error'
 
-/** Recognizes the errors with which a link or an HTTP server of an earlier release refuses an operation that it does not support. */
-const isUnknownCall = (error: unknown): boolean => ['link-broken', 'route-unknown'].includes(fieldOf(error, 'code') as string)
+/** Returns one finding for each of the places that have the most dead messages, transactions in doubt or parked runs. */
+function componentFindings(groups: readonly ComponentGroup[]): Finding[] {
+  return Object.entries(componentChecks).flatMap(([kind, { check, one, many }]) => {
+    const advised = groups.flatMap(({ advice, total, ...group }) =>
+      group.kind === kind && advice !== null && total > 0 ? [{ ...advice, total }] : [],
+    )
+    const sum = (some: readonly { readonly total: number }[]): number => some.reduce((count, { total }) => count + total, 0)
+    const places = [...groupBy(advised, ({ where }) => where).values()].map((same) => ({ ...same[0], total: sum(same) }))
+    const others = places.sort((a, b) => b.total - a.total).splice(placesMax)
+    if (others.length > 0) places.push({ where: 'elsewhere', remedy: 'GET /admin/attention lists them.', total: sum(others) })
+    return places.map(({ where, remedy, total }) =>
+      finding(check, 'error', `${pluralize(total, one, many)} ${where}.`, remedy, { count: total }),
+    )
+  })
+}
+
+/** A process that does not respond causes the same error for every kind, and is reported once. */
+function unreadComponentFindings(groups: readonly ComponentGroup[]): Finding[] {
+  const errors = groups.flatMap(({ kind, errors }) => errors.map((error) => ({ kind, error })))
+  return [...groupBy(errors, ({ error }) => error)]
+    .slice(0, placesMax)
+    .map(([error, [{ kind }, ...others]]) =>
+      finding(
+        others.length === 0 ? componentChecks[kind].check : 'troubles',
+        'unknown',
+        error,
+        'Remove the cause, then run the check again.',
+      ),
+    )
+}
 
 async function legacyOwnerFindings(node: DiagnosedNode): Promise<Finding[]> {
   const [keys, deadLetters] = await Promise.all([node.blockedKeys(), node.deadLetters({ after: 0, limit: legacyDeadLettersMax })])

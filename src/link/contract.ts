@@ -18,9 +18,11 @@ import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'
 import type { FollowUpFilter } from '../home/follow-up-contract.ts'
 import type { DeadItem } from '../queue/outbox/feed-contract.ts'
+import type { AttentionRequest, AttentionResult, ComponentGroup } from './attention-contract.ts'
 import type { Finding } from './doctor-report-contract.ts'
-import type { FollowUpList, FollowUpRef, FollowUpView } from './follow-up-contract.ts'
+import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpView } from './follow-up-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
+import type { Activity, CommandFilter, CommandPage, CommandStory } from './history-contract.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
 export const unavailableMsMax = 30_000
@@ -260,9 +262,17 @@ export interface Operations {
    * position. Repeating the call does not redrive any letter twice.
    */
   redriveMany?(deadLetters: readonly ListedDeadLetter[]): Promise<RedrivePage>
-  /** Discards a dead letter. This unblocks its key, unless another dead letter blocks the key. Throws 'dead-letter-unknown'. */
-  drop(position: number): Promise<void>
+  /**
+   * Discards a dead letter. This unblocks its key, unless another dead letter blocks the key. Throws
+   * 'dead-letter-unknown', also if `diedAt` is given and the letter has failed again since then.
+   */
+  drop(position: number, diedAt?: number): Promise<void>
   blockedKeys(): Promise<BlockedKey[]>
+  /**
+   * Counts the contents of home. `heldKeys` is the number of keys that a dead letter blocks. Unlike `status`, this also
+   * works on a standby node, and fails if home does not respond.
+   */
+  homeCounts?(): Promise<HomeCounts & { readonly heldKeys: number }>
   /** Lists the dead events, which are the events that could not be published and were set aside. */
   deadEvents?(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
   /** Queues a dead event to be published again. Throws 'dead-letter-unknown'. */
@@ -277,6 +287,21 @@ export interface Operations {
   cancelFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
   /** Lets `perform` be called although home is a restored or moved copy. */
   allowPerform?(): Promise<void>
+  /** Lists what is due, in order of time. Throws 'option-invalid'. */
+  agenda?(filter: AgendaFilter): Promise<Agenda>
+  /** Lists the latest commands that match the filter. Throws 'parameter-invalid'. */
+  latestCommands?(filter: CommandFilter): Promise<CommandPage>
+  /** Returns what is known about one command. Throws 'outcome-missing'. */
+  commandStory?(ref: string): Promise<CommandStory>
+  /** Returns the owner's recent activity, with the samples that ended after the given time. */
+  activity?(after: number): Promise<Activity>
+  /**
+   * Lists what waits for an operator in the components that are open in the app's process on this node, and in the
+   * owner's process. `visited` names the processes whose components the caller has already read.
+   */
+  componentAttention?(limit: number, visited?: readonly string[]): Promise<ComponentGroup[]>
+  /** Applies an action to items that `componentAttention` has listed. */
+  actOnComponents?(request: AttentionRequest): Promise<AttentionResult[]>
   /** Returns the results of the owner's health checks, both failed and passed. Responds within seconds, even if home is unresponsive. */
   troubles?(): Promise<Finding[]>
   /** Checks whether this node can open a new connection to each database server. Responds within seconds. */
@@ -343,6 +368,7 @@ const operationTable = {
   redriveMany: { by: 'owner' },
   drop: { by: 'owner', once: true },
   blockedKeys: { by: 'owner' },
+  homeCounts: { by: 'owner' },
   deadEvents: { by: 'owner' },
   redriveEvent: { by: 'owner', once: true },
   dropEvent: { by: 'owner', once: true },
@@ -350,6 +376,12 @@ const operationTable = {
   followUp: { by: 'owner' },
   cancelFollowUp: { by: 'owner', once: true },
   allowPerform: { by: 'owner' },
+  agenda: { by: 'owner' },
+  latestCommands: { by: 'owner' },
+  commandStory: { by: 'owner' },
+  activity: { by: 'owner' },
+  componentAttention: { by: 'node' },
+  actOnComponents: { by: 'node', once: true },
   troubles: { by: 'owner' },
   databases: { by: 'node' },
   nodes: { by: 'node' },

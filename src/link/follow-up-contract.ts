@@ -59,3 +59,25 @@ export interface FollowUpMetrics {
   readonly performing: readonly { readonly command: string; readonly calls: number }[]
   readonly isPerformPaused: boolean
 }
+
+/** What is due from a given time on. */
+export interface Agenda {
+  /** The follow-ups in order of the time at which the owner next handles them. */
+  readonly followUps: readonly FollowUpView[]
+  /** True if further follow-ups are due later. */
+  readonly more: boolean
+  /** The number of all stored follow-ups. */
+  readonly total: number
+  /** `times` are the schedule's times in the 24 hours that begin at the given time, at most 288. `nextAt` may be later than these. */
+  readonly schedules: readonly (ScheduleView & { readonly times: readonly number[] })[]
+  readonly isPerformPaused: boolean
+}
+
+/** The latest time at which an agenda can begin, in milliseconds since 1970. */
+export const agendaFromMax = Date.UTC(9999, 0)
+
+/** Without `from`, the agenda begins now, and also includes the follow-ups that are overdue. */
+export interface AgendaFilter {
+  readonly from?: number | undefined
+  readonly limit: number
+}

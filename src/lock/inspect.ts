@@ -4,7 +4,7 @@ import { type LockEngine, type LockStatus, readWriteLimit } from './contract.ts'
 import { checkKey } from './options.ts'
 
 /** The maximum number of keys in one listing. */
-const listKeysMax = 100_000
+export const listKeysMax = 100_000
 
 export interface LockListing {
   readonly key: string
@@ -59,6 +59,13 @@ export async function breakLock(engine: LockEngine, key: string, options: { read
   checkNames('break', options, ['id'])
   checkKey(key)
   return engine.break(key, options.id)
+}
+
+/** Breaks the leases of exactly these holders, and returns the holders that still had their lease. */
+export async function breakHolders(engine: LockEngine, key: string, holders: LockListing['holders']): Promise<LockListing['holders']> {
+  const broken: LockListing['holders'][number][] = []
+  for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) broken.push(holder)
+  return broken
 }
 
 function toListing(status: LockStatus): LockListing {

@@ -33,6 +33,7 @@ import type { CostHistory } from './costs/recent-command-costs.ts'
 import { CostAccounting } from './costs/handler-time-accounting.ts'
 import { overloadError } from './admission/load-shedder.ts'
 import type { WriteHealth } from './health/write-health.ts'
+import type { HistoryRecorder } from './history/recorder.ts'
 import { isClosed, isOutage } from './failures/retry-policy.ts'
 import type { CommandLog } from './command-log/command-log.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
@@ -60,6 +61,7 @@ export interface LoopDependencies {
   readonly stalls: Stalls
   readonly tenants: TenantCounts
   readonly costHistory: CostHistory
+  readonly recorder: HistoryRecorder
   /** Admits waiting bulk commands. Called after each batch, because a batch frees capacity. */
   readonly drainBulkQueues: () => void
   /** Stops the owner permanently. Called when the storage has failed or another owner has taken over. */
@@ -173,12 +175,13 @@ export class Loop {
   }
 
   #shedLoad(): void {
-    const { definition, backlog, writeHealth, tenants } = this.#dependencies
+    const { definition, backlog, writeHealth, tenants, recorder } = this.#dependencies
     const toShed = backlog.selectToShed()
     if (toShed.length === 0) return
     // If writes are failing, report that failure to the callers instead of an overload, because the number of callers is not the cause.
     const refusal = writeHealth.failure === null ? overloadError : refusalAfter(writeHealth.failure, definition.options)
     backlog.refuse(toShed, refusal)
+    recorder.recordRefusals(toShed.length)
     for (const { entry } of toShed) {
       reportRefusal(definition.name, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, refusal)
       tenants.recordRefused(entry.tenant, refusal.code, true)
@@ -336,6 +339,7 @@ export class Loop {
     const dropped = queries.invalidate(result.invalidated)
     backlog.callers.committing = []
     const replies = backlog.committed(result, ms)
+    this.#dependencies.recorder.recordBatch(result)
     await dropped
     // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in every
     // database.

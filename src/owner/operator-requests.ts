@@ -10,6 +10,7 @@ import type { Redrives } from './backlog/redrives.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import type { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { HealthChecks } from './health/health-checks.ts'
+import type { HistoryInspection } from './history/inspect.ts'
 import type { Backlog } from './backlog/backlog.ts'
 
 /**
@@ -23,6 +24,8 @@ export const noServices: Services = {
   metrics: async () => '',
   openapi: async () => '{}',
   databases: async () => [],
+  componentAttention: async () => [],
+  actOnComponents: async () => [],
   nodes: async () => [],
   drain: async () => {},
   reached: async () => {},
@@ -37,6 +40,7 @@ interface OperationsDependencies {
   readonly healthChecks: HealthChecks
   readonly followUps: FollowUps
   readonly inspection: FollowUpInspection
+  readonly history: HistoryInspection
 }
 
 export function ownerOperations({
@@ -48,6 +52,7 @@ export function ownerOperations({
   healthChecks,
   followUps,
   inspection,
+  history,
 }: OperationsDependencies): Pick<Required<Operations>, OwnerOperationName> {
   const throwUnknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
@@ -60,9 +65,11 @@ export function ownerOperations({
     deadLetter: async (position) => (await home.deadLetter(position)) ?? throwUnknown(position),
     redrive: async (position) => ((await redrives.redriveOne(position)) ?? throwUnknown(position)).known,
     redriveMany: (deadLetters) => redrives.redrivePage(deadLetters),
-    drop: (position) =>
+    drop: (position, diedAt) =>
       loop.betweenBatches(async () => {
-        const followUp = (await home.deadLetter(position))?.followUp
+        const deadLetter = await home.deadLetter(position)
+        if (typeof diedAt === 'number' && deadLetter?.diedAt !== diedAt) throwUnknown(position)
+        const followUp = deadLetter?.followUp
         const { key, blocked } = (await home.drop(position)) ?? throwUnknown(position)
         backlog.admission.deadLettersRemoved(1)
         if (blocked) backlog.unblockKey(key)
@@ -71,10 +78,15 @@ export function ownerOperations({
         backlog.wake()
       }),
     blockedKeys: async () => listBlockedKeys(backlog.blocked()),
+    homeCounts: async () => ({ ...(await home.counts()), heldKeys: backlog.heldKeyCount }),
     followUps: (filter) => inspection.list(filter),
     followUp: (ref) => inspection.show(ref),
     cancelFollowUp: (ref) => inspection.cancel(ref),
     allowPerform: () => inspection.allowPerform(),
+    agenda: (filter) => inspection.agenda(filter),
+    latestCommands: (filter) => history.latest(filter),
+    commandStory: (ref) => history.story(ref),
+    activity: async (after) => history.activity(after),
     troubles: singleFlight(() => healthChecks.findings()),
     deadEvents: (options) => home.deadEvents(options),
     redriveEvent: async (position) => {

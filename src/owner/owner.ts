@@ -48,6 +48,8 @@ import type { Authenticator } from './authenticator.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { FollowUpInspection } from './follow-ups/inspect.ts'
 import { WriteHealth } from './health/write-health.ts'
+import { HistoryInspection } from './history/inspect.ts'
+import { HistoryRecorder } from './history/recorder.ts'
 import { IdStatus } from './backlog/id-status.ts'
 import { Loop } from './batch-loop.ts'
 import { noServices, ownerOperations, type Services } from './operator-requests.ts'
@@ -149,9 +151,12 @@ export class Owner implements Link {
     this.#rateLimiter = new RateLimiter(definition.rates, definition.commands)
     this.stalls = new Stalls(definition.options.retryMaxMs)
     const costHistory = new CostHistory(definition.name)
+    const recorder = new HistoryRecorder(dependencies.now)
+    followUps.performs.onCallEnded = (call) => recorder.recordPerform(call)
     this.#loop = new Loop({
       ...dependencies,
       costHistory,
+      recorder,
       stalls: this.stalls,
       tenants: this.tenants,
       backlog,
@@ -168,6 +173,7 @@ export class Owner implements Link {
       onReply: (message, reply) => {
         if (!(reply instanceof HeadraceError)) return this.#reportAdmitted(message)
         reportRefusal(definition.name, message, reply)
+        recorder.recordRefusals(1)
         this.tenants.recordRefused(message.tenant, reply.code)
       },
     })
@@ -214,9 +220,18 @@ export class Owner implements Link {
         home,
         backlog,
         loop: this.#loop,
-        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop, followUps),
+        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop, followUps, recorder),
         followUps,
         inspection: this.followUpInspection,
+        history: new HistoryInspection({
+          home,
+          backlog,
+          recorder,
+          costHistory,
+          queries: dependencies.queries.recent,
+          followUps: this.followUpInspection,
+          commandNames: [...definition.commands.keys()],
+        }),
         relay: dependencies.queues.relay,
         healthChecks,
       }),
@@ -226,6 +241,8 @@ export class Owner implements Link {
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.followUpInspection.refreshMetrics()))
     this.#lifetime.every(tickMs, 'idle', () => {
+      const { ready, inHome, inQueue } = backlog.admission
+      recorder.samples.take(performance.now(), Date.now(), ready + inHome + inQueue)
       tenants.tick()
       capacityMonitor.tick()
       this.#exhaustedLimits.poll()

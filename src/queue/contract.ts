@@ -432,6 +432,8 @@ export interface Upgraded {
 export interface QueueEngine {
   /** The name of the engine: 'sqlite', 'postgres' or 'rabbitmq'. */
   readonly engine: string
+  /** Identifies where the messages are stored, so that operators see a topic once even if two engines have it open. Contains no password. */
+  readonly location?: string | undefined
   readonly capabilities: QueueCapabilities
   /**
    * Creates a topic, or opens an existing topic and adds any new groups. A new group receives only messages that are

@@ -32,6 +32,7 @@ import {
   defaultGroup,
 } from './contract.ts'
 import { DepthPoller } from './depth-poller.ts'
+import { offerDeadMessages } from './inspect.ts'
 import { checkBounds, checkNames } from '../std/options/bounds.ts'
 import { Consumption } from './consumer/consumer.ts'
 import { notifyError } from './consumer/handler-failure.ts'
@@ -197,6 +198,7 @@ class MessageQueue implements Queue {
           )
       }),
     )
+    offerDeadMessages(this.#lifetime, engine, () => [...this.#opened.values()].map(({ topic }) => topic))
     this.producer = { publish: (topic, message, publishing) => this.#publish(topic, message, publishing) }
     this.consumer = {
       run: (topic, handler, runOptions = {}) =>

@@ -4,6 +4,7 @@
  */
 import { type Channel, channel } from 'node:diagnostics_channel'
 import type { Entry, StoredOutcome } from '../home/contract.ts'
+import type { AttentionSource } from '../link/attention-contract.ts'
 import type { Caller, CommandMessage } from '../link/contract.ts'
 import type { PerformCall } from '../link/perform-contract.ts'
 import type { GroupCounts } from '../queue/contract.ts'
@@ -240,6 +241,11 @@ export interface DiagnosticEvents {
    * synchronously, while this event is being published on its diagnostics channel.
    */
   'headrace:queue-look': { readonly add: (engine: string, counts: Promise<readonly GroupCounts[]>) => void }
+  /**
+   * Requests what waits for an operator in this process. Each open queue, orchestrator and coordinator calls `add`
+   * synchronously, while this event is being published (see `attention-sources.ts`).
+   */
+  'headrace:attention-look': { readonly add: (source: AttentionSource) => void }
   /** A message that an operator should read. */
   'headrace:notice': {
     readonly app: string

@@ -137,6 +137,7 @@ describe.skipIf(missing !== null)(`headrace saga${missing === null ? '' : ` (${m
         /3 {2}hotel +do +1 {2}refused +full {2}No room left\./,
         /back +decided: completed steps are undone, because of full/,
         /flight +undo +1–3 {2}failed/,
+        /undo of 'flight', attempt 1: saga-failed\n +the airline is down/,
         /headrace saga redrive trip-1/,
       ])
         expect(showResult.stdout).toMatch(words)

@@ -6,7 +6,7 @@ import { headrace } from './headrace.ts'
 const commands = [
   [],
   ['new'],
-  ['start'],
+  ['start', '--all'],
   ['run'],
   ['demo', 'flash-sale'],
   ['load'],
@@ -54,6 +54,7 @@ describe('the command line', () => {
     [[]],
     [['dlq']],
     [['start']],
+    [['start', 'app.ts', '--all']],
     [['start', 'nowhere.ts', '--watch']],
     [['run', 'nowhere.ts']],
     [['new', 'shop', '--database', 'oracle']],

@@ -29,8 +29,20 @@ describe('the command line', () => {
       expect(stdout).toContain(words)
   })
 
+  it('shows the usual flags of start on one screen, and says how to see the rest', async () => {
+    const [short, full] = await Promise.all([headrace(['start', '--help']), headrace(['start', '--all', '--help'])])
+    const lines = short.stdout.trimEnd().split('\n')
+    expect(lines.length).toBeLessThanOrEqual(24)
+    expect(lines.filter((line) => line.length > 80)).toEqual([])
+    expect(short.stdout).toContain('/console/')
+    expect(lines.at(-1)).toContain('headrace start --help --all')
+    const flagsOf = (help: string): string[] => help.match(/^ {2}--[\w-]+(?: <\w+>)?/gm) ?? []
+    expect(flagsOf(short.stdout)).toContain('  --port <n>')
+    expect(flagsOf(full.stdout)).toEqual(expect.arrayContaining(flagsOf(short.stdout)))
+  })
+
   it('has a flag for every limit of the app and the server', async () => {
-    const { stdout } = await headrace(['start', '--help'])
+    const { stdout } = await headrace(['start', '--help', '--all'])
     for (const flag of ['--batch-commands-max', '--edges', '--stop-timeout-ms', '--body-bytes-max', '--connections-max'])
       expect(stdout).toContain(flag)
   })

@@ -3,8 +3,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
-import { flashSale, get, onlyDocument, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
+import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
+import { flashSale, get, headrace, onlyDocument, post, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
 import { sampled } from '../support/sample.ts'
 import { type Sale, sell } from './sale.ts'
 
@@ -82,6 +82,32 @@ describe('headrace demo flash-sale', () => {
     await running.line(/Ctrl-C stops the server/)
     running.child.disconnect()
     expect(await running.ended).toMatchObject({ code: 0 })
+  })
+
+  it('keeps orders, follow-ups, a schedule and a dead letter ready for the console, and prints no secret to a pipe', async () => {
+    const running = spawnHeadrace(['demo', 'flash-sale', '--orders', '50', '--skus', '1', '--kill', '0'])
+    onTestFinished(() => void running.child.kill('SIGINT'))
+    const url = (await running.line(/\/console\/$/)).trim().replace('/console/', '')
+    const ask = async (...words: string[]): Promise<string> => (await headrace([...words, '--url', url])).stdout
+    const left = async (sku: string): Promise<unknown> => (await get(`${url}/queries/stock.left?sku=${sku}`)).body['remaining']
+    const patiently = { timeout: 30_000 }
+
+    const [deadLetters, scheduled] = await Promise.all([ask('dlq', 'ls', '--json'), ask('scheduled', 'ls')])
+    expect(JSON.parse(deadLetters)).toMatchObject({ command: 'stock.deliver', blocks: false })
+    expect(scheduled).toMatch(/stock\.deliver/)
+    expect(scheduled).toMatch(/0 3 \* \* \*/)
+    await ask('dlq', 'redrive', '--all')
+    await expect.poll(() => left('raincoat'), patiently).toBe(40)
+
+    // The stock only grows when a SKU that was sold out is refilled.
+    await post(url, 'stock.put', 'sell-out', { sku: 'sku-1', price: 100, remaining: 0 })
+    await expect.poll(() => left('sku-1'), patiently).toBeGreaterThan(0)
+
+    running.child.kill('SIGINT')
+    const { code, stdout, stderr } = await running.ended
+    expect(code).toBe(0)
+    expect(stdout).toContain('npx headrace console --url')
+    expect(stdout + stderr).not.toMatch(/ticket|error|warning/i)
   })
 
   it('leaves the server running without --once, prints working curl commands, and stops the server on Ctrl-C', async () => {

@@ -16,7 +16,7 @@ const documents = [
   'CONTRIBUTING.md',
   'SECURITY.md',
   'bench/README.md',
-  ...filesOf('docs').map(({ name }) => name),
+  ...filesOf('docs').flatMap(({ name }) => (name.endsWith('.png') ? [] : [name])),
   ...filesOf('src').flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
 ]
 

@@ -34,8 +34,8 @@ const releasedNames = new Set(
   `ownerSign trouble troubles troubleMs headrace_log_trouble_seconds vitals room checkRoom hitRatioOfRoom Tries tries tellsGaps
    answer answers answered answering answerBytesMax HttpAnswer LockAnswer LeaseAnswer FillAnswer`.split(/\s+/),
 )
-/** These names use a word in its ordinary sense: the sign of a number, and a lookup. */
-const ordinaryName = /^sign$|[lL]ooks?Up/
+/** These names use a word in its ordinary sense: the sign of a number, signing in, and a lookup. */
+const ordinaryName = /^[sS]ign$|[sS]ign-?[iI]n|[lL]ooks?Up/
 
 /** Prose may use words such as "tries" and "looks" in their ordinary sense, so this list is shorter. */
 const retiredPhrases =
@@ -43,7 +43,7 @@ const retiredPhrases =
 
 const files = ['src', 'test', 'bench', 'scripts']
   .flatMap(filesOf)
-  .filter(({ name }) => /\.(?:ts|mjs)$/.test(name) && !/^test\/(?:compatibility\/\d|structure\/vocabulary)/.test(name))
+  .filter(({ name }) => /\.(?:tsx?|mjs)$/.test(name) && !/^test\/(?:compatibility\/\d|structure\/vocabulary)/.test(name))
 
 const patterns = Object.entries(retiredWords).map(([word, term]) => [new RegExp(`^(?:${word})$`, 'i'), term] as const)
 const commentOrString =
@@ -57,7 +57,7 @@ function replacementIn(name: string): string | undefined {
 
 test('no file name has a retired word', () => {
   const found = files.flatMap(({ name }) => {
-    const term = replacementIn(name)
+    const term = ordinaryName.test(name) ? undefined : replacementIn(name)
     return term === undefined ? [] : [`${name}: say ${term}`]
   })
   expect(found).toEqual([])

@@ -14,6 +14,9 @@ The demo sends the orders over HTTP, a tenth of them twice with the same
 Idempotency-Key, and kills the server during the sale. Then it reads the three
 databases with its own SQL and compares them with the responses it received.
 
+Without --once, the server then stays up, and the demo prints the address of its
+console. A light stream of orders continues for an hour.
+
 With --databases, the stock and the orders are in the first database listed and
 the wallets in the last. For PostgreSQL or MariaDB, the demo starts servers in a
 temporary directory, or uses the URLs that you pass. The app is the same.

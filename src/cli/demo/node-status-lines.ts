@@ -1,5 +1,6 @@
 /** Shows a live status line for each node when the demo has several nodes. The line contains the node's request rate and its role. */
 import type { NodeStatus } from '../../link/contract.ts'
+import { roleOf } from '../../link/nodes/inspect.ts'
 import { formatCount } from '../../std/text/format.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { parseSamples } from '../shell/prometheus-text.ts'
@@ -50,6 +51,5 @@ async function fetchRequestCount(url: string): Promise<number> {
 
 function formatRole(node: NodeStatus | undefined): string {
   if (node === undefined || node.state === 'gone') return 'starting'
-  const role = node.owner ? `owner, epoch ${node.epoch}` : 'standby'
-  return node.state === 'draining' ? `${role}, draining` : role
+  return node.state === 'draining' ? `${roleOf(node)}, draining` : roleOf(node)
 }

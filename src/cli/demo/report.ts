@@ -1,10 +1,12 @@
 /** Formats the result of the flash sale, as text for people and as a JSON summary for programs. */
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
+import { consoleCommand, signInLink } from '../console/sign-in-link.ts'
 import { curlCommand } from '../start/curl-examples.ts'
 import { formatCents, formatTable, type Terminal } from '../shell/terminal.ts'
 import type { FlashSaleOptions, FlashSaleResult } from './flash-sale.ts'
 import type { Kill } from './node-killer.ts'
-import type { SaleNodes } from './sale-nodes.ts'
+import type { NodeProcess } from './node-process.ts'
+import { adminAccess, type SaleNodes } from './sale-nodes.ts'
 
 /** Returns the single object that --json prints. */
 export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, unknown>> {
@@ -100,10 +102,10 @@ export function formatProcesses({ all }: SaleNodes): string {
   return all.length === 1 ? `process ${pids}` : `processes ${pids}`
 }
 
-/** Prints curl commands that the user can copy. They use a SKU and a buyer from the current state of the sale. */
-export function printCurlExamples(terminal: Terminal, { nodes, balancer, state, plan }: FlashSaleResult): void {
+/** Prints curl commands that the user can copy. They use a new SKU, and the richest buyer of the sale. */
+export function printCurlExamples(terminal: Terminal, { nodes, balancer, state }: FlashSaleResult): void {
   const dim = (text: string): string => terminal.style('dim', text)
-  const item = [...state.items].sort(([, a], [, b]) => b.remaining - a.remaining)[0]?.[0] ?? plan.items[0]?.sku ?? 'sku-1'
+  const item = 'shoe'
   const buyer = [...state.wallets].sort(([, a], [, b]) => b.balance - a.balance)[0]?.[0] ?? 'buyer-1'
   terminal.print()
   const urls = balancer === null ? nodes.urls : [balancer.url]
@@ -126,6 +128,25 @@ export function printCurlExamples(terminal: Terminal, { nodes, balancer, state, 
     terminal.print(`  ${dim(`# ${description}`)}`)
     for (const line of lines) terminal.print(`  ${line}`)
   }
+}
+
+/** Prints how to open the console. The link that signs in is a secret, so it is printed only to a terminal. */
+export async function printConsole(
+  terminal: Terminal,
+  { all }: SaleNodes,
+  { hasOrders, hasDeadLetter }: { readonly hasOrders: boolean; readonly hasDeadLetter: boolean },
+): Promise<void> {
+  const node = all[0] as NodeProcess
+  const isWatched = process.stdout.isTTY && (!terminal.json || terminal.isInteractive)
+  const link = isWatched ? await signInLink(adminAccess(node)).catch(() => null) : null
   terminal.print()
-  terminal.print(dim(`Ctrl-C stops the ${nodes.all.length === 1 ? 'server' : 'nodes'}.`))
+  terminal.print(terminal.style('bold', 'Watch the app in the console:'))
+  terminal.print()
+  terminal.print(`  ${terminal.style('cyan', link ?? `${node.url}/console/`)}`)
+  terminal.print()
+  terminal.print(`${link === null ? 'To sign in' : 'If the link has expired'}, run: ${consoleCommand(node.url)}`)
+  if (hasOrders) terminal.print('Shoppers keep sending a few dozen orders a second, for an hour.')
+  if (hasDeadLetter) terminal.print('One delivery has failed. Find it among the dead letters, and redrive it.')
+  terminal.print()
+  terminal.print(terminal.style('dim', `Ctrl-C stops the ${all.length === 1 ? 'server' : 'nodes'}.`))
 }

@@ -10,7 +10,9 @@ import { type Progress, showProgress } from '../shell/progress.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { type FlashSaleOptions, type FlashSaleResult, type FlashSaleListener, runFlashSale } from './flash-sale.ts'
 import { type NodeStatusLines, startNodeStatusLines } from './node-status-lines.ts'
-import { printCurlExamples, printVerdict, formatProcesses, toJsonSummary } from './report.ts'
+import { printConsole, printCurlExamples, printVerdict, formatProcesses, toJsonSummary } from './report.ts'
+import { ShopTraffic } from './shop-traffic.ts'
+import { packageRoot } from '../../process/package-info.ts'
 import { withAbort } from '../../std/async/timeout.ts'
 import { makeTemporaryFolder } from '../../std/os/private-files.ts'
 
@@ -34,12 +36,16 @@ export interface FlashSaleFlags {
   readonly once?: boolean
 }
 
+const exampleApp = (file: string): string => join(packageRoot(), 'examples/flash-sale', file)
+
 /** Runs the demo, and resolves with the exit code. */
 export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Promise<number> {
   const { path, temporary } = prepareDataFolder(options.data)
   const interrupt = interruption()
+  // shop.ts adds commands to the example app, which only a demo that keeps serving uses.
+  const isShop = options.once !== true && resolve(options.app) === exampleApp('app.ts')
   const sale: FlashSaleOptions = {
-    app: resolve(options.app),
+    app: isShop ? exampleApp('shop.ts') : resolve(options.app),
     seed: options.seed ?? randomBytes(4).readUInt32BE(),
     orders: options.orders,
     skus: options.skus,
@@ -63,11 +69,14 @@ export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Prom
     keepData ||= !result.verdict.ok
     terminal.printJson(toJsonSummary(result))
     printVerdict(terminal, result, sale)
-    if (options.once !== true && !interrupt.aborted) await keepServing(terminal, result, interrupt)
-    await result.balancer?.close()
-    await result.nodes.close()
-    await result.databases.close()
-    await result.queue.close()
+    try {
+      if (options.once !== true && !interrupt.aborted) await keepServing(terminal, result, isShop, interrupt)
+    } finally {
+      await result.balancer?.close()
+      await result.nodes.close()
+      await result.databases.close()
+      await result.queue.close()
+    }
     return result.verdict.ok ? exitCodes.ok : exitCodes.failed
   } catch (error) {
     if (interrupt.aborted) return exitCodes.interrupted
@@ -78,9 +87,23 @@ export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Prom
   }
 }
 
-async function keepServing(terminal: Terminal, result: FlashSaleResult, signal: AbortSignal): Promise<void> {
+async function keepServing(terminal: Terminal, result: FlashSaleResult, isShop: boolean, signal: AbortSignal): Promise<void> {
+  const { nodes, balancer, plan, verdict } = result
   printCurlExamples(terminal, result)
-  await withAbort(new Promise(() => {}), signal)
+  // After a failed check, the databases are evidence, and must stay as they are.
+  const traffic = verdict.ok ? new ShopTraffic(balancer === null ? nodes.urls : [balancer.url], plan, signal) : null
+  const serve = async (): Promise<void> => {
+    const hasDeadLetter = isShop && (await traffic?.orderDeliveries()) === true
+    if (signal.aborted) return
+    await printConsole(terminal, nodes, { hasOrders: traffic !== null, hasDeadLetter })
+    await traffic?.stream()
+    await new Promise(() => {})
+  }
+  try {
+    await withAbort(serve(), signal)
+  } finally {
+    await traffic?.close()
+  }
 }
 
 function prepareDataFolder(dataFlag: string | undefined): { readonly path: string; readonly temporary: boolean } {

@@ -5,7 +5,8 @@
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { requestNodeJson } from '../shell/node-requests.ts'
+import type { RemoteOptions } from '../shell/node-requests.ts'
+import { remoteNodes } from '../shell/remote-inspections.ts'
 import type { Killable } from './node-killer.ts'
 import { type NodeOptions, NodeProcess } from './node-process.ts'
 
@@ -45,7 +46,9 @@ export class SaleNodes implements Killable {
   async fetchStatuses(): Promise<readonly NodeStatus[]> {
     for (const node of this.all) {
       if (!node.running) continue
-      const response = await requestAdmin<{ readonly nodes: readonly NodeStatus[] }>(node, 'GET', '/admin/nodes').catch(() => null)
+      const response = await remoteNodes(adminAccess(node))
+        .list()
+        .catch(() => null)
       if (response !== null) return response.nodes
     }
     return []
@@ -71,10 +74,12 @@ export class SaleNodes implements Killable {
   async drain(node: NodeProcess): Promise<void> {
     // The drain request is refused until the node knows of another node that could replace it.
     await this.#pollUntil(`drain ${node.name}`, () =>
-      requestAdmin<object>(node, 'POST', `/admin/nodes/${node.name}/drain`).catch((error: unknown) => {
-        if (error instanceof CliError && error.code === 'node-alone') return null
-        throw error
-      }),
+      remoteNodes(adminAccess(node))
+        .act('drain', node.name)
+        .catch((error: unknown) => {
+          if (error instanceof CliError && error.code === 'node-alone') return null
+          throw error
+        }),
     )
     await this.#pollUntil(`take over from ${node.name}`, async () => ((await this.#waitForOwner()) === node ? null : true))
   }
@@ -101,7 +106,5 @@ export class SaleNodes implements Killable {
   }
 }
 
-function requestAdmin<Result>({ url }: NodeProcess, method: 'GET' | 'POST', path: string): Promise<Result> {
-  // The nodes inherit this process's environment, so they use the same admin token.
-  return requestNodeJson<Result>({ url, adminToken: process.env['HEADRACE_ADMIN_TOKEN'] }, method, path)
-}
+/** The nodes inherit this process's environment, so they use the same admin token. */
+export const adminAccess = ({ url }: NodeProcess): RemoteOptions => ({ url, adminToken: process.env['HEADRACE_ADMIN_TOKEN'] })

@@ -3,30 +3,30 @@
  * manages dead events, which are events that could not be published.
  */
 import { type Command, InvalidArgumentError, Option } from 'commander'
-import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
+import { formatCount, pluralize } from '../../std/text/format.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
-import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
-import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
-import { localDeadEvents, localDeadLetters } from '../shell/home-reader.ts'
+import {
+  type Action,
+  type DeadLetterDocument,
+  type DeadLetterFilter,
+  type DeadLetterPage,
+  type DeadLetterReader,
+  groupByError,
+  iterateDeadLetters,
+  listMatching,
+  type Page,
+} from '../../link/dead-letters/inspect.ts'
+import { localDeadLetters } from '../shell/home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
 import { causeFields, printFields, printValue } from '../shell/details.ts'
 import { integerParser } from '../shell/flags.ts'
 import { addNodeOptions } from '../shell/node-flags.ts'
-import { groupToJson, groupByError, formatGroups } from './group-by-error.ts'
-import {
-  type DeadLetterFilter,
-  formatFilter,
-  iterateDeadLetters,
-  matchesFilter,
-  type DeadLetterPage,
-  pageReader,
-} from './dead-letter-source.ts'
-import { requestNodeJson } from '../shell/node-requests.ts'
+import type { RemoteOptions } from '../shell/node-requests.ts'
+import { remoteDeadLetters } from '../shell/remote-inspections.ts'
+import { formatAge, formatFilter, formatGroups } from './render.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 
-interface Options extends DeadLetterFilter {
-  readonly url: string
-  readonly adminToken?: string
+interface Options extends DeadLetterFilter, RemoteOptions {
   readonly data?: string
   readonly after?: number
   readonly limit?: number
@@ -133,12 +133,16 @@ function parsePosition(text: string): number {
   return value
 }
 
+const readerOf = (options: Options): DeadLetterReader =>
+  options.data === undefined ? remoteDeadLetters(options) : localDeadLetters(options.data)
+const pageOf = ({ after = 0, limit = 100 }: Options): Page => ({ after, limit })
+
 async function list(terminal: Terminal, options: Options): Promise<number> {
   const wantsEach = options.each === true || terminal.json
   // If stdout is a pipe, print the table of individual dead letters instead of grouping them by error, because scripts parse that table.
   if (options.byError === true || (!wantsEach && process.stdout.isTTY)) await listGroups(terminal, options)
   else {
-    const page = await readMatchingPage(options)
+    const page = await listMatching(readerOf(options), options, pageOf(options))
     listEach(terminal, options, page)
     // Group by error only the dead letters that were just printed, not all of them. Otherwise a script that polls this subcommand
     // would make the owner read every dead letter each time.
@@ -150,26 +154,14 @@ async function list(terminal: Terminal, options: Options): Promise<number> {
 }
 
 async function listGroups(terminal: Terminal, options: Options): Promise<void> {
-  const found = await groupByError(iterateDeadLetters(pageReader(options)), options)
-  for (const group of found.groups) terminal.printJson(groupToJson(group))
+  const found = await groupByError(iterateDeadLetters(readerOf(options).list), options)
+  for (const group of found.groups) terminal.printJson({ ...group, commands: Object.fromEntries(group.commands) })
   for (const line of found.matching === 0 ? [noneFoundMessage(options)] : formatGroups(terminal, found, options)) terminal.print(line)
 }
 
 function noneFoundMessage(options: Options): string {
   const afterText = (options.after ?? 0) === 0 ? '' : ` after position ${options.after}`
   return formatFilter(options) === '' ? `No dead letters${afterText}.` : `No dead letter${afterText} matches ${formatFilter(options)}.`
-}
-
-async function readMatchingPage(options: Options): Promise<DeadLetterPage> {
-  const { after = 0, limit = 100 } = options
-  if (formatFilter(options) === '') return pageReader(options)(after, limit)
-  const deadLetters: DeadLetterDocument[] = []
-  for await (const deadLetter of iterateDeadLetters(pageReader(options), after)) {
-    if (!matchesFilter(deadLetter, options)) continue
-    if (deadLetters.length === limit) return { deadLetters, more: true }
-    deadLetters.push(deadLetter)
-  }
-  return { deadLetters, more: false }
 }
 
 function listEach(terminal: Terminal, options: Options, { deadLetters, more }: DeadLetterPage): void {
@@ -199,25 +191,21 @@ function listEach(terminal: Terminal, options: Options, { deadLetters, more }: D
 
 /** Prints a hint after the list of dead letters if there are also dead events, because they need an operator's attention too. */
 async function mentionDeadEvents(terminal: Terminal, options: Options): Promise<number> {
-  const found = await readDeadEvents(options, 0, 1).catch((error: unknown) => {
-    // An owner that runs an earlier release does not support dead events.
-    if (error instanceof CliError) return null
-    throw error
-  })
+  const found = await readerOf(options)
+    .listEvents({ after: 0, limit: 1 })
+    .catch((error: unknown) => {
+      // An owner that runs an earlier release does not support dead events.
+      if (error instanceof CliError) return null
+      throw error
+    })
   if (found?.deadEvents[0] !== undefined)
     terminal.print(terminal.style('yellow', 'There are dead events: headrace dlq ls --events lists them.'))
   return exitCodes.ok
 }
 
-function readDeadEvents(options: Options, after: number, limit: number): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
-  return options.data === undefined
-    ? requestNodeJson(options, 'GET', `/admin/dead-events?after=${after}&limit=${limit}`)
-    : localDeadEvents(options.data, { after, limit })
-}
-
 async function listEvents(terminal: Terminal, options: Options): Promise<number> {
-  const { after = 0, limit = 100 } = options
-  const { deadEvents, more } = await readDeadEvents(options, after, limit)
+  const { after, limit } = pageOf(options)
+  const { deadEvents, more } = await readerOf(options).listEvents({ after, limit })
   for (const event of deadEvents) terminal.printJson(event)
   if (deadEvents.length === 0) {
     terminal.print(after === 0 ? 'No dead events.' : `No dead events after position ${after}.`)
@@ -233,10 +221,7 @@ async function listEvents(terminal: Terminal, options: Options): Promise<number>
 }
 
 async function show(terminal: Terminal, options: Options, position: number): Promise<number> {
-  const deadLetter =
-    options.data === undefined
-      ? await requestNodeJson<DeadLetterDocument>(options, 'GET', `/admin/dead-letters/${position}`)
-      : await readLocalDeadLetter(options.data, position)
+  const deadLetter = await readerOf(options).show(position)
   terminal.printJson(deadLetter)
   const { followUp } = deadLetter
   const keyState = deadLetter.blocks ? terminal.style('yellow', 'blocked until redrive or drop') : 'not blocked'
@@ -268,19 +253,6 @@ function redriveEffect({ followUp }: DeadLetterDocument): string | undefined {
   return followUp?.failure === undefined ? undefined : 'starts the follow-up again, including any perform, with the same id'
 }
 
-async function readLocalDeadLetter(data: string, position: number): Promise<DeadLetterDocument> {
-  const { deadLetters } = await localDeadLetters(data, { after: position - 1, limit: 1 })
-  const [deadLetter] = deadLetters
-  if (deadLetter?.position !== position)
-    throw new CliError(
-      exitCodes.failed,
-      'dead-letter-unknown',
-      `There is no dead letter at position ${position}.`,
-      'List them: headrace dlq ls.',
-    )
-  return deadLetter
-}
-
 async function redrive(terminal: Terminal, options: Options, positions: readonly number[]): Promise<number> {
   const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   const filter = formatFilter(options)
@@ -298,17 +270,12 @@ async function redrive(terminal: Terminal, options: Options, positions: readonly
   return redriveAll(terminal, options, options, { signal: interruption() })
 }
 
-async function redriveOrDrop(
-  terminal: Terminal,
-  options: Options,
-  action: 'redrive' | 'drop',
-  positions: readonly number[],
-): Promise<number> {
-  const path = options.events === true ? '/admin/dead-events' : '/admin/dead-letters'
+async function redriveOrDrop(terminal: Terminal, options: Options, action: Action, positions: readonly number[]): Promise<number> {
+  const act = remoteDeadLetters(options)[options.events === true ? 'actOnEvent' : 'act']
   let refused = 0
   for (const position of positions) {
     try {
-      const response = await requestNodeJson<{ done: string; message?: string }>(options, 'POST', `${path}/${position}/${action}`)
+      const response = await act(action, position)
       terminal.printJson(response)
       terminal.print(`${position}  ${response.message ?? (response.done === 'redrive' ? 'queued again' : 'dropped')}`)
     } catch (error) {
@@ -319,8 +286,4 @@ async function redriveOrDrop(
     }
   }
   return refused === 0 ? exitCodes.ok : exitCodes.failed
-}
-
-function formatAge(at: number): string {
-  return formatDuration(Math.max(0, Date.now() - at))
 }

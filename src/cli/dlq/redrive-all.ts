@@ -1,76 +1,13 @@
-/**
- * `headrace dlq redrive --all` lists the matching dead letters, and then asks the owner to redrive them, one page per
- * request.
- *
- * - The dead letters are listed once, before any of them is redriven. Commands that fail during the redrive are not in
- *   the list, so the redrive always finishes.
- * - The list is then sent to the owner in one or more passes, in order of position. If the owner has no capacity for a
- *   dead letter, that dead letter is deferred to the next pass. The later dead letters with the same key are deferred
- *   too, so that they stay behind it.
- *
- * The owner redrives a dead letter only if it has not changed since it was listed (`ListedDeadLetter`). So a page whose
- * response was lost can safely be resent to any owner, and two concurrent redrives split the dead letters between them.
- */
-import type { DeadLetterDocument } from '../../edge/routes/admin.ts'
-import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
-import { backoffMs, pause } from '../../std/async/backoff.ts'
-import { errorTable } from '../../std/errors/error-table.ts'
+/** Runs `headrace dlq redrive --all`, and prints its progress and its summary. */
+import type { DeadLetterFilter } from '../../link/dead-letters/inspect.ts'
+import { type RedriveCounts, type RedriveOptions, RedriveRun } from '../../link/dead-letters/redrive-all.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
-import { retry } from '../../std/async/retry.ts'
-import { isInstance } from '../../std/errors/thrown-values.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { requestNodeJson, type RemoteOptions } from '../shell/node-requests.ts'
+import type { RemoteOptions } from '../shell/node-requests.ts'
+import { remoteDeadLetters } from '../shell/remote-inspections.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { type DeadLetterFilter, formatFilter, iterateDeadLetters, matchesFilter, pageReader } from './dead-letter-source.ts'
-
-type RedriveItem = ListedDeadLetter & Pick<DeadLetterDocument, 'key' | 'blocks'>
-
-export interface RedriveOptions {
-  /** Stops the redrive after the request that is currently in flight. */
-  readonly signal: AbortSignal
-  /** The redrive fails if it makes no progress for this many milliseconds. */
-  readonly stalledMsMax?: number
-}
-
-/**
- * The default for `stalledMsMax`, the time for which a redrive may make no progress. It is longer than the time that a
- * node waits for an owner to become available.
- */
-const stalledMsDefault = 60_000
-/**
- * The maximum number of dead letters that one `headrace dlq redrive --all` handles. It is limited because the whole
- * list is held in memory.
- */
-const runDeadLettersMax = 2_000_000
-/**
- * Each pass over the dead letters begins by redriving only a few per request, because new commands for a key wait
- * behind that key's redriven commands, which may all fail again.
- */
-const pageSizeMin = 8
-const pageSizeMax = 1_000
-/**
- * Dead letters are redriven in pages. If a page takes longer than this many milliseconds to apply, the page size is
- * reduced, because new commands have to wait while a page is applied.
- */
-const pageMsMax = 200
-const retryBackoff = { baseMs: 20, maxMs: 500 }
-const progressMs = 2_000
-
-/**
- * The error codes that are retried in addition to the codes that `errorTable` marks as retryable. They occur while the
- * node, its balancer or its owner is being replaced.
- */
-const retryableCodes: ReadonlySet<string> = new Set([
-  'node-unreachable',
-  'answer-unreadable',
-  'fenced',
-  'storage-failed',
-  'http-502',
-  'http-503',
-  'http-504',
-])
-/** Matches the error codes which mean that the request was refused before it reached the owner. */
-const refusedCodePattern = /^(admin-refused|parameter-invalid|http-4\d\d)$/
+import { formatFilter } from './render.ts'
 
 /**
  * Redrives all matching dead letters, and resolves with the exit code. Once the dead letters have been listed, a
@@ -80,9 +17,9 @@ export async function redriveAll(
   terminal: Terminal,
   node: RemoteOptions,
   filter: DeadLetterFilter,
-  options: RedriveOptions,
+  options: Omit<RedriveOptions, 'report'>,
 ): Promise<number> {
-  const run = new RedriveRun(terminal, node, options)
+  const run = new RedriveRun(remoteDeadLetters(node), { ...options, report: (line) => terminal.note(terminal.style('dim', line)) })
   const { deadLetters, scanned, isTruncated } = await run.list(filter)
   const isFiltered = formatFilter(filter) !== ''
   if (deadLetters.length === 0) {
@@ -96,37 +33,15 @@ export async function redriveAll(
   }
   const startedAt = performance.now()
   try {
-    for (let remaining = markUnblockedKeys(deadLetters), idlePasses = 0; remaining.length > 0; ) {
-      const deferred = await run.runPass(remaining, deadLetters.length)
-      idlePasses = deferred.length < remaining.length ? 0 : idlePasses + 1
-      if (idlePasses > 0) await pause(backoffMs(idlePasses - 1, retryBackoff.baseMs, retryBackoff.maxMs), options.signal)
-      remaining = deferred
-    }
+    await run.redrive(deadLetters)
+  } catch (error) {
+    throw HeadraceError.is(error) ? new CliError(exitCodes.failed, error.code, error.message) : error
   } finally {
     printSummary(terminal, run.counts(deadLetters.length), performance.now() - startedAt)
   }
   if (isTruncated)
-    terminal.print(`One run redrives at most ${formatCount(runDeadLettersMax)} dead letters. Run the command again for the rest.`)
+    terminal.print(`One run redrives at most ${formatCount(deadLetters.length)} dead letters. Run the command again for the rest.`)
   return isTruncated ? exitCodes.failed : exitCodes.ok
-}
-
-/**
- * Sets the `frees` flag on each dead letter whose key this `redrive --all` will unblock. A key will be unblocked if the
- * dead letter that blocks it is among those to be redriven.
- */
-function markUnblockedKeys(deadLetters: readonly RedriveItem[]): RedriveItem[] {
-  const unblockedKeys = new Set(deadLetters.filter(({ blocks }) => blocks).map(({ key }) => key))
-  return deadLetters.map((deadLetter) => (unblockedKeys.has(deadLetter.key) ? { ...deadLetter, frees: true } : deadLetter))
-}
-
-interface RedriveCounts {
-  readonly matched: number
-  readonly redriven: number
-  readonly dropped: number
-  readonly gone: number
-  /** The number of dead letters that were sent to the owner in a request that received no response. */
-  readonly unknown: number
-  readonly left: number
 }
 
 function printSummary(terminal: Terminal, counts: RedriveCounts, ms: number): void {
@@ -142,148 +57,4 @@ function printSummary(terminal: Terminal, counts: RedriveCounts, ms: number): vo
       ? 'Run the command again to continue.'
       : terminal.style('dim', 'Commands that fail again return to headrace dlq ls.'),
   )
-}
-
-class RedriveRun {
-  readonly #terminal: Terminal
-  readonly #node: RemoteOptions
-  readonly #signal: AbortSignal
-  readonly #stalledMsMax: number
-  readonly #resultCounts = { queued: 0, dropped: 0, gone: 0 }
-  #unknown = 0
-  /** True if the node or its owner runs an earlier release, which can redrive only one dead letter per request. */
-  #isOneAtATime = false
-  #progressAt = performance.now()
-  #reportedAt = performance.now()
-
-  constructor(terminal: Terminal, node: RemoteOptions, { signal, stalledMsMax = stalledMsDefault }: RedriveOptions) {
-    this.#terminal = terminal
-    this.#node = { url: node.url, adminToken: node.adminToken }
-    this.#signal = signal
-    this.#stalledMsMax = stalledMsMax
-  }
-
-  counts(matched: number): RedriveCounts {
-    const { queued, dropped, gone } = this.#resultCounts
-    return { matched, redriven: queued, dropped, gone, unknown: this.#unknown, left: matched - queued - dropped - gone - this.#unknown }
-  }
-
-  async list(filter: DeadLetterFilter): Promise<{ deadLetters: RedriveItem[]; scanned: number; isTruncated: boolean }> {
-    const read = pageReader(this.#node)
-    const deadLetters: RedriveItem[] = []
-    let scanned = 0
-    // The first request is not retried, so that `headrace dlq redrive --all` fails immediately if the node is unreachable from the start.
-    for await (const deadLetter of iterateDeadLetters((...page) =>
-      page[0] === 0 ? read(...page) : this.#withRetry(() => read(...page)),
-    )) {
-      this.#signal.throwIfAborted()
-      this.#progressAt = performance.now()
-      scanned += 1
-      if (!matchesFilter(deadLetter, filter)) continue
-      if (deadLetters.length === runDeadLettersMax) return { deadLetters, scanned, isTruncated: true }
-      deadLetters.push({ position: deadLetter.position, diedAt: deadLetter.diedAt, key: deadLetter.key, blocks: deadLetter.blocks })
-    }
-    return { deadLetters, scanned, isTruncated: false }
-  }
-
-  /**
-   * Makes one pass over the dead letters, and sends them to the owner. Resolves with the dead letters that were
-   * deferred for lack of capacity, in order of position.
-   */
-  async runPass(deadLetters: readonly RedriveItem[], matched: number): Promise<RedriveItem[]> {
-    const deferred: RedriveItem[] = []
-    const deferredKeys = new Set<string>()
-    /** The dead letters that have been taken from the list to redrive, but that the owner has not processed yet. */
-    let next: RedriveItem[] = []
-    let size = pageSizeMin
-    const deferIfBlocked = (deadLetter: RedriveItem): boolean => deferredKeys.has(deadLetter.key) && deferred.push(deadLetter) > 0
-    for (let cursor = 0; ; ) {
-      next = next.filter((deadLetter) => !deferIfBlocked(deadLetter))
-      for (; next.length < size && cursor < deadLetters.length; cursor++)
-        if (!deferIfBlocked(deadLetters[cursor] as RedriveItem)) next.push(deadLetters[cursor] as RedriveItem)
-      if (next.length === 0) return deferred.sort((a, b) => a.position - b.position)
-      this.#signal.throwIfAborted()
-      const { ends, reason, waitedMs } = await this.#withRetry(() => this.#redrivePage(next.slice(0, size)))
-      for (const [at, deadLetter] of next.splice(0, ends.length).entries()) {
-        const result = ends[at] ?? 'later'
-        if (result === 'later') {
-          deferredKeys.add(deadLetter.key)
-          deferred.push(deadLetter)
-        } else {
-          this.#resultCounts[result] += 1
-          this.#progressAt = performance.now()
-        }
-      }
-      this.#unknown = 0
-      if (reason !== null && this.#isStalled)
-        throw new CliError(
-          exitCodes.failed,
-          'overloaded',
-          `The owner has had no free capacity for ${formatDuration(this.#stalledMsMax)}. ${reason}`,
-        )
-      this.#reportProgress(matched, reason)
-      if (ends.length === 0) await pause(retryBackoff.maxMs, this.#signal)
-      size = Math.max(pageSizeMin, Math.min(pageSizeMax, waitedMs > pageMsMax ? ends.length >> 1 : ends.length * 2))
-    }
-  }
-
-  get #isStalled(): boolean {
-    return performance.now() - this.#progressAt > this.#stalledMsMax
-  }
-
-  #reportProgress(matched: number, reason: string | null): void {
-    this.#noteThrottled(
-      `${formatCount(matched - this.counts(matched).left)} of ${formatCount(matched)}${reason === null ? '' : `. ${reason}`}`,
-    )
-  }
-
-  /** Prints a progress message, at most once per `progressMs`. */
-  #noteThrottled(line: string): void {
-    if (performance.now() - this.#reportedAt < progressMs) return
-    this.#reportedAt = performance.now()
-    this.#terminal.note(this.#terminal.style('dim', line))
-  }
-
-  async #withRetry<T>(request: () => Promise<T>): Promise<T> {
-    const shouldRetry = (error: unknown): boolean => {
-      if (!isInstance(error, CliError) || this.#isStalled) return false
-      const isRetryable =
-        retryableCodes.has(error.code) || (errorTable as Record<string, { retryable: boolean }>)[error.code]?.retryable === true
-      if (isRetryable) this.#noteThrottled(`${error.message} Trying again.`)
-      return isRetryable
-    }
-    return retry(request, { ...retryBackoff, shouldRetry, signal: this.#signal }).catch((error: unknown) => {
-      this.#signal.throwIfAborted()
-      throw error
-    })
-  }
-
-  async #redrivePage(deadLetters: readonly RedriveItem[]): Promise<RedrivePage> {
-    if (this.#isOneAtATime) return { ends: [await this.#redriveOne(deadLetters[0] as RedriveItem)], reason: null, waitedMs: 0 }
-    const body = JSON.stringify({ letters: deadLetters.map(({ position, diedAt, frees }) => ({ position, diedAt, frees })) })
-    const unknownBefore = this.#unknown
-    this.#unknown = deadLetters.length
-    try {
-      return await requestNodeJson<RedrivePage>({ ...this.#node, body }, 'POST', '/admin/dead-letters/redrive')
-    } catch (error) {
-      if (isInstance(error, CliError) && refusedCodePattern.test(error.code)) this.#unknown = unknownBefore
-      if (!isInstance(error, CliError) || (error.code !== 'route-unknown' && error.code !== 'http-404')) throw error
-      this.#unknown = 0
-      this.#isOneAtATime = true
-      this.#terminal.note('The node or its owner runs an earlier release: redriving one at a time.')
-      return this.#redrivePage(deadLetters)
-    }
-  }
-
-  async #redriveOne({ position, diedAt }: RedriveItem): Promise<RedrivePage['ends'][number]> {
-    const path = `/admin/dead-letters/${position}`
-    try {
-      if ((await requestNodeJson<DeadLetterDocument>(this.#node, 'GET', path)).diedAt !== diedAt) return 'gone'
-      this.#unknown = 1
-      return (await requestNodeJson<{ done: string }>(this.#node, 'POST', `${path}/redrive`)).done === 'drop' ? 'dropped' : 'queued'
-    } catch (error) {
-      if (isInstance(error, CliError) && error.code === 'dead-letter-unknown') return 'gone'
-      throw error
-    }
-  }
 }

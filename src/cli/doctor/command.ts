@@ -30,8 +30,9 @@ is running, also checks the databases in that directory. Changes nothing.
 
 With --url, queries a running node instead and reports its current problems,
 causes first. The report covers databases, nodes, locked rows, blocked keys,
-dead letters, slow commands, tenants, and limits that are nearly reached. You
-can query any node, and it responds within seconds.
+dead letters and messages, parked sagas, transactions in doubt, slow commands,
+tenants, and limits that are nearly reached. You can query any node, and it
+responds within seconds.
 
 Examples:
   headrace doctor

@@ -1,7 +1,7 @@
 /** Implements `headrace lock ls`, `show` and `break`. Inspecting locks never creates a file or a table. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockEngine } from '../../lock/contract.ts'
-import { breakLock, findLock, listLocks, type LockListing } from '../../lock/inspect.ts'
+import { breakHolders, findLock, listKeysMax, listLocks, type LockListing } from '../../lock/inspect.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
@@ -26,14 +26,11 @@ export interface BreakFlags extends LockFlags {
   readonly yes?: boolean
 }
 
-/** The maximum number of locks in one listing. */
-const keysMax = 100_000
-
 /** Runs `headrace lock ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   return withEngine(flags, async (engine) => {
     // Fetch one more lock than is shown, to detect whether the list is truncated.
-    const found = await listLocks(engine, { max: Math.min(flags.max + 1, keysMax), scan: flags.scan })
+    const found = await listLocks(engine, { max: Math.min(flags.max + 1, listKeysMax), scan: flags.scan })
     const locks = found.slice(0, flags.max)
     for (const lock of locks) terminal.printJson(lock)
     if (locks.length === 0) {
@@ -89,8 +86,7 @@ export function breakCommand(terminal: Terminal, flags: BreakFlags, key: string)
     const action = `Take ${JSON.stringify(key)} away from ${holders.map(({ owner }) => owner).join(', ')}`
     if (!(await confirmAction(terminal, { action, yes }))) return exitCodes.failed
     // Break only the leases of the holders that the user confirmed. Another client may have acquired the lock in the meantime.
-    const brokenHolders: typeof holders = []
-    for (const holder of holders) if ((await breakLock(engine, key, { id: holder.id })) > 0) brokenHolders.push(holder)
+    const brokenHolders = await breakHolders(engine, key, holders)
     const broken = brokenHolders.length
     if (broken === 0) throw notHeldError(key, holders[0]?.id)
     const remaining = await findLock(engine, key)

@@ -10,6 +10,7 @@ import { formatTable } from '../shell/terminal.ts'
 interface Options {
   readonly url: string
   readonly header?: HeaderFields
+  readonly adminToken?: string
   readonly tenant?: string
   readonly data?: string
 }
@@ -25,14 +26,24 @@ interface OutcomeDocument {
 }
 
 const help = `
+Each tenant has its own ids. Without --tenant, the node searches the tenant that
+the app's identify gives this request. --tenant needs an operator's access: use
+the operations port if the node has one, and the admin token or the node's user.
+
 Examples:
   headrace outcomes get order.buy k1
   headrace outcomes get order.buy k1 --json | jq .status
   headrace outcomes get order.buy k1 -H 'Authorization: Bearer …'
+  headrace outcomes get order.buy k1 --tenant ann
   headrace outcomes get order.buy k1 --data ./data     while no node is running
 
 Exits with code 1 if the outcome is 'failed' or does not exist.
 ${exitCodesHelp}`
+
+/** The errors of a route that the address lacks, or that only operators may use. */
+const closedRouteCodes = ['route-unknown', 'http-404', 'answer-unreadable', 'admin-refused']
+const otherTenantHint =
+  "Only one tenant was searched. To search another tenant, use --tenant NAME with the admin token, or send a caller's credentials with -H."
 
 export function addOutcomes(program: Command): void {
   const group = program.command('outcomes').description('look up the outcomes of commands')
@@ -43,14 +54,14 @@ export function addOutcomes(program: Command): void {
     .argument('<id>', 'the Idempotency-Key that the command was sent with')
     .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(parseAddress))
     .addOption(headerOption())
+    .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
     .option('--data <folder>', 'read this data directory instead of querying a node')
-    .option('--tenant <name>', "with --data: the command's tenant")
+    .option('--tenant <name>', "the command's tenant")
     .option('--json', 'print the outcome document as it is stored')
     .addHelpText('after', help)
     .action(
       wrapAction<Options>(async ({ terminal, options, args }) => {
         const [command = '', id = ''] = args
-        if (options.data === undefined) refuseTenant(options.tenant)
         const outcome =
           options.data === undefined ? await fetchOutcome(options, command, id) : await readLocalOutcome(options.data, options, command, id)
         terminal.printJson(outcome)
@@ -70,13 +81,47 @@ export function addOutcomes(program: Command): void {
     )
 }
 
-function fetchOutcome({ url, header }: Options, command: string, id: string): Promise<OutcomeDocument> {
-  return requestNodeJson<OutcomeDocument>({ url }, 'GET', `/outcomes/${encodeURIComponent(command)}/${encodeURIComponent(id)}`, header)
+async function fetchOutcome({ url, header = {}, adminToken, tenant }: Options, command: string, id: string): Promise<OutcomeDocument> {
+  const asCaller = (): Promise<OutcomeDocument> =>
+    requestNodeJson({ url }, 'GET', `/outcomes/${encodeURIComponent(command)}/${encodeURIComponent(id)}`, header)
+  const asOperator = (): Promise<OutcomeDocument> =>
+    requestNodeJson(
+      { url, adminToken },
+      'GET',
+      `/admin/commands/outcome?${new URLSearchParams({ command, id, tenant: tenant ?? 'default' }).toString()}`,
+    )
+  try {
+    if (Object.keys(header).length > 0) {
+      // The headers are a caller's credentials, which determine the tenant.
+      refuseTenant(tenant)
+      return await asCaller()
+    }
+    // The operations port has no routes for callers, and the default tenant of an app without `identify` needs no operator.
+    if (tenant === undefined) return await orElse(asCaller, ['route-unknown'], asOperator)
+    return await (tenant === 'default' ? orElse(asOperator, closedRouteCodes, asCaller) : asOperator())
+  } catch (error) {
+    if (!(error instanceof CliError) || error.code !== 'outcome-missing') throw error
+    throw new CliError(error.exitCode, error.code, error.message, otherTenantHint)
+  }
+}
+
+/** Tries the second request if the first one fails with one of the codes. If the second route is closed too, throws the first error. */
+function orElse<T>(first: () => Promise<T>, codes: readonly string[], second: () => Promise<T>): Promise<T> {
+  const hasCode = (error: unknown, among: readonly string[]): boolean => error instanceof CliError && among.includes(error.code)
+  return first().catch((error: unknown) => {
+    if (!hasCode(error, codes)) throw error
+    return second().catch((later: unknown) => Promise.reject(hasCode(later, closedRouteCodes) ? error : later))
+  })
 }
 
 async function readLocalOutcome(dataDir: string, { tenant = 'default' }: Options, command: string, id: string): Promise<OutcomeDocument> {
   const outcome = await localOutcome(dataDir, command, tenant, id)
   if (outcome === null)
-    throw new CliError(exitCodes.failed, 'outcome-missing', `${dataDir} has no outcome ${JSON.stringify(id)} of command '${command}'.`)
+    throw new CliError(
+      exitCodes.failed,
+      'outcome-missing',
+      `${dataDir} has no outcome ${JSON.stringify(id)} of command '${command}' for the tenant ${JSON.stringify(tenant)}.`,
+      'To search another tenant, add --tenant NAME.',
+    )
   return outcome as OutcomeDocument
 }

@@ -5,7 +5,15 @@ import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { type Align, isStdoutClosed, formatTable, type Terminal } from '../shell/terminal.ts'
 import { openTopics, type QueueFlags, withQueues } from './open-topics.ts'
-import { type GroupRow, groupRows, type DepthSample, sampleDepths, type PartitionRow, partitionRows, type Rates } from './depth-sampling.ts'
+import {
+  type GroupRow,
+  groupRows,
+  type DepthSample,
+  sampleDepths,
+  type PartitionRow,
+  partitionRows,
+  type Rates,
+} from '../../queue/depth-sampling.ts'
 
 export interface ListFlags extends QueueFlags {
   readonly group?: readonly string[]

@@ -1,5 +1,6 @@
 /** Implements `headrace queue pause`, `resume`, `cancel`, `delay`, `purge` and `redrive`. */
 import type { QueueTopic } from '../../queue/contract.ts'
+import { countMessages, dropLetters, listDeadLetterIds, redriveLetters } from '../../queue/inspect.ts'
 import { formatCount, pluralize } from '../../std/text/format.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
@@ -31,13 +32,6 @@ export interface RedriveFlags extends ChangeFlags {
   readonly id?: readonly string[]
   readonly all?: boolean
 }
-
-/** The maximum number of dead letters that one run of a subcommand processes. */
-const deadLettersMax = 100_000
-/** The maximum number of dead letters that one call to the engine redrives or deletes. */
-const chunkSizeMax = 10_000
-/** The maximum number of dead letters in one page of a listing. */
-const pageSizeMax = 1_000
 
 /** Runs `headrace queue pause` or `resume`, and resolves with the exit code. */
 export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, paused: boolean): Promise<number> {
@@ -103,8 +97,7 @@ async function dropDeadLetters(
     return reportNothingToDo(terminal, { topic: topic.name, group, dropped: 0 }, `${groupLabel} has no dead letters.`)
   if (!(await confirmAction(terminal, { action: `Drop ${pluralize(deadLetterIds.length, 'dead letter')} of ${groupLabel}`, yes })))
     return exitCodes.failed
-  let dropped = 0
-  for (const chunk of chunks(deadLetterIds)) dropped += await topic.drop({ group, letters: chunk })
+  const dropped = await dropLetters(topic, group, deadLetterIds)
   const { dead } = await countMessages(topic, group)
   terminal.printJson({ topic: topic.name, group, dropped, dead })
   terminal.print(`Dropped ${pluralize(dropped, 'dead letter')} of ${groupLabel}.${dead === 0 ? '' : ` ${formatCount(dead)} left.`}`)
@@ -125,14 +118,7 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
     const { topic, group } = await openGroup(engine, name, flags.group)
     // List the dead letters once, before redriving any, so that a message that fails again in the meantime is not redriven twice.
     const deadLetterIds = ids ?? (await listDeadLetterIds(topic, group))
-    let redriven = 0
-    for (;;) {
-      // Pass all ids in every redrive call instead of splitting the list. The engine can then redrive the remaining dead letters
-      // in the order in which their messages were first published.
-      const moved = deadLetterIds.length === 0 ? 0 : await topic.redrive({ group, letters: deadLetterIds, limit: chunkSizeMax })
-      redriven += moved
-      if (moved < chunkSizeMax) break
-    }
+    const redriven = await redriveLetters(topic, group, deadLetterIds)
     const { dead } = await countMessages(topic, group)
     terminal.printJson({ topic: name, group, redriven, dead })
     const groupLabel = `${group} of ${name}`
@@ -186,28 +172,4 @@ function reportNothingToDo(terminal: Terminal, document: unknown, message: strin
   terminal.printJson(document)
   terminal.print(message)
   return exitCodes.ok
-}
-
-async function countMessages(
-  topic: QueueTopic,
-  group: string,
-): Promise<{ readonly depth: number; readonly delayed: number; readonly dead: number }> {
-  const counts = await topic.counts(group)
-  const sum = (read: (each: (typeof counts)[number]) => number): number => counts.reduce((total, each) => total + read(each), 0)
-  return { depth: sum(({ depth }) => depth), delayed: sum(({ delayed }) => delayed), dead: sum(({ dead }) => dead) }
-}
-
-async function listDeadLetterIds(topic: QueueTopic, group: string): Promise<string[]> {
-  const deadLetterIds: string[] = []
-  while (deadLetterIds.length < deadLettersMax) {
-    const after = deadLetterIds.at(-1)
-    const page = await topic.deadLetters({ group, limit: pageSizeMax, ...(after === undefined ? {} : { after }) })
-    deadLetterIds.push(...page.map(({ letter: deadLetterId }) => deadLetterId))
-    if (page.length < pageSizeMax) break
-  }
-  return deadLetterIds
-}
-
-function* chunks(deadLetterIds: readonly string[]): Iterable<readonly string[]> {
-  for (let from = 0; from < deadLetterIds.length; from += chunkSizeMax) yield deadLetterIds.slice(from, from + chunkSizeMax)
 }

@@ -1,8 +1,9 @@
 /** Implements `headrace queue peek`, which shows the next messages or the dead letters of a queue without consuming them. */
-import { HeadraceError } from '../../std/errors/errors.ts'
+import type { HeadraceError } from '../../std/errors/errors.ts'
 import { formatDuration, pluralize } from '../../std/text/format.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
-import { type DeadMessage, partitionName, type QueueMessage, type QueueTopic } from '../../queue/contract.ts'
+import { type DeadMessage, partitionName, type QueueTopic } from '../../queue/contract.ts'
+import { listDeadMessages, peekPartitions } from '../../queue/inspect.ts'
 import { allPartitions } from '../../queue/partition.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { type Align, truncateText, formatTable, type Terminal, widthOf } from '../shell/terminal.ts'
@@ -23,8 +24,6 @@ const keyCharacters = 24
 const idCharacters = 36
 /** The minimum width of the column that shows message bodies or failure reasons. */
 const bodyCharactersMin = 24
-/** The number of dead letters to read per page when they are filtered by partition. */
-const deadLetterPageSize = 500
 
 /** Runs `headrace queue peek`, and resolves with the exit code. */
 export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promise<number> {
@@ -47,9 +46,10 @@ async function peekMessages(
   group: string,
   partition: number | undefined,
 ): Promise<number> {
-  const next = await (delayed
-    ? topic.delayed(group, limit)
-    : peekPartitions(topic, group, partition === undefined ? allPartitions(topic.partitions) : [partition], limit))
+  const { next, refusals } = delayed
+    ? { next: await topic.delayed(group, limit), refusals: [] }
+    : await peekPartitions(topic, group, partition === undefined ? allPartitions(topic.partitions) : [partition], limit)
+  if (refusals.length > 0) throw peekUnsupportedError(topic.name, group, refusals)
   for (const message of next) terminal.printJson({ topic: topic.name, group, ...message })
   if (next.length === 0) {
     terminal.print(delayed ? 'No messages are delayed.' : 'No messages are waiting.')
@@ -78,22 +78,6 @@ async function peekMessages(
   return exitCodes.ok
 }
 
-/** Returns the first `limit` messages across the given partitions, oldest first. */
-async function peekPartitions(topic: QueueTopic, group: string, partitions: readonly number[], limit: number): Promise<QueueMessage[]> {
-  let next: QueueMessage[] = []
-  const refusals: HeadraceError[] = []
-  for (const partition of partitions) {
-    try {
-      next = mergeByPublishTime(next, await topic.peek(group, partition, limit)).slice(0, limit)
-    } catch (error) {
-      if (!HeadraceError.is(error) || error.code !== 'queue-unsupported') throw error
-      refusals.push(error)
-    }
-  }
-  if (refusals.length > 0) throw peekUnsupportedError(topic.name, group, refusals)
-  return next
-}
-
 /** Combines the 'queue-unsupported' errors of several partitions into one error that summarizes their message counts. */
 function peekUnsupportedError(topic: string, group: string, refusals: readonly HeadraceError[]): CliError {
   const detailValues = (name: string): number[] => refusals.map(({ details }) => Number(details?.[name] ?? 0))
@@ -113,23 +97,6 @@ function peekUnsupportedError(topic: string, group: string, refusals: readonly H
   )
 }
 
-/**
- * Merges two lists of messages by publication time, but preserves the order within each partition. A partition is not
- * always sorted by time, because a redriven message is older than the messages ahead of it.
- */
-function mergeByPublishTime(some: readonly QueueMessage[], others: readonly QueueMessage[]): QueueMessage[] {
-  const all: QueueMessage[] = []
-  let [left, right] = [0, 0]
-  for (;;) {
-    const [a, b] = [some[left], others[right]]
-    if (a === undefined && b === undefined) return all
-    const next = b === undefined || (a !== undefined && a.publishedAt <= b.publishedAt) ? (a as QueueMessage) : b
-    all.push(next)
-    if (next === a) left += 1
-    else right += 1
-  }
-}
-
 async function peekDeadLetters(
   terminal: Terminal,
   flags: PeekFlags,
@@ -139,15 +106,7 @@ async function peekDeadLetters(
 ): Promise<number> {
   const { limit, after } = flags
   // Fetch one more dead letter than is shown, to detect whether the list is truncated.
-  const found: DeadMessage[] = []
-  const pageSize = partition === undefined ? limit + 1 : deadLetterPageSize
-  for (let last = after; found.length <= limit; ) {
-    const pageItems = await topic.deadLetters({ group, limit: pageSize, ...(last === undefined ? {} : { after: last }) })
-    found.push(...pageItems.filter(({ message }) => partition === undefined || message.partition === partition))
-    // Also stop if the pagination cursor does not advance. Dead letters that another program wrote may share the same id.
-    if (pageItems.length < pageSize || pageItems.at(-1)?.letter === last) break
-    last = pageItems.at(-1)?.letter
-  }
+  const found = await listDeadMessages(topic, group, { after, partition, limit: limit + 1 })
   const listed = found.slice(0, limit)
   for (const deadLetter of listed) terminal.printJson({ topic: topic.name, group, ...deadLetter })
   if (listed.length === 0) {

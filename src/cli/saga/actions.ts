@@ -1,9 +1,7 @@
 /** Implements `headrace saga ls`, `show` and `redrive`. */
-import { performance } from 'node:perf_hooks'
 import { formatCount, pluralize } from '../../std/text/format.ts'
 import { runIdPattern, type RunStatus } from '../../transaction/orchestrator/log-contract.ts'
-import { pause } from '../../std/async/backoff.ts'
-import { listRuns, redriveRun, type RunListing, showRun } from '../../transaction/orchestrator/inspect.ts'
+import { findRuns, listParkedIds, redriveRun, type RunResult, showRun, waitForRuns } from '../../transaction/orchestrator/inspect.ts'
 import type { SagaLog } from '../../transaction/orchestrator/log-contract.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
@@ -28,13 +26,6 @@ export interface RedriveFlags extends SagaFlags {
   readonly yes?: boolean
 }
 
-/** The number of runs to read per page when all parked runs are listed. */
-const pageSize = 500
-/** The interval at which runs are polled until they finish, in milliseconds. */
-const pollMs = 200
-
-const kinds = ['saga', 'tcc', 'three-phase']
-
 /** Runs `headrace saga ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   const { status, name, after, limit } = flags
@@ -42,13 +33,7 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
     throw new CliError(exitCodes.usage, 'usage', '--after needs --status.', 'Runs are listed in the order of their ids within a status.')
   return withLog(flags, async (log) => {
     // Fetch one more run than is shown, to detect whether the list is truncated.
-    const found: RunListing[] = []
-    for (const each of status === undefined ? (['parked', 'running'] as const) : [status]) {
-      const remaining = limit + 1 - found.length
-      if (remaining <= 0) break
-      const request = { status: each, limit: remaining, ...(after === undefined ? {} : { after }), ...nameFilter(name) }
-      found.push(...(await listRuns(log, request)))
-    }
+    const found = await findRuns(log, { status, name, after, limit: limit + 1 })
     const runs = found.slice(0, limit)
     for (const run of runs) terminal.printJson(run)
     if (runs.length === 0) {
@@ -120,27 +105,6 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, ids: readonly s
   })
 }
 
-interface RunResult {
-  readonly id: string
-  readonly status: RunStatus
-  readonly owner: string
-  readonly error: RunListing['error']
-}
-
-/** Waits until none of the runs is still running or `waitMs` has elapsed, and returns the status of each run. */
-async function waitForRuns(log: SagaLog, ids: readonly string[], waitMs: number): Promise<RunResult[]> {
-  const results = new Map<string, RunResult>()
-  const deadline = performance.now() + waitMs
-  for (;;) {
-    const open = ids.filter((id) => (results.get(id)?.status ?? 'running') === 'running')
-    for (const { id, status, owner, error } of await log.read(open))
-      results.set(id, { id, status, owner, error: error === null ? null : (JSON.parse(error) as RunResult['error']) })
-    const remaining = deadline - performance.now()
-    if (remaining <= 0 || open.every((id) => results.get(id)?.status !== 'running')) return ids.flatMap((id) => results.get(id) ?? [])
-    await pause(Math.min(pollMs, remaining))
-  }
-}
-
 function formatResult(terminal: Terminal, { status, owner, error }: RunResult): string {
   if (status === 'completed') return terminal.style('green', 'completed')
   if (status === 'undone') return `${terminal.style('yellow', 'undone')}: ${error?.code ?? ''}  ${error?.message ?? ''}`
@@ -158,25 +122,6 @@ async function reportNotRedriven(terminal: Terminal, log: SagaLog, id: string): 
       : { code: 'saga-not-parked', message: `The run '${id}' is ${run.status}, not parked.` }
   terminal.printJson({ id, redriven: false, error })
   printProblem(terminal, 'error', error.message)
-}
-
-async function listParkedIds(log: SagaLog, name: string | undefined): Promise<string[]> {
-  const ids: string[] = []
-  for (;;) {
-    const after = ids.at(-1)
-    const page = await log.list({ status: 'parked', limit: pageSize, ...nameFilter(name), ...(after === undefined ? {} : { after }) })
-    ids.push(...page.map(({ id }) => id))
-    if (page.length < pageSize) return ids
-  }
-}
-
-/**
- * Builds the filter that selects runs by the name of their definition (a saga, TCC transaction or three-phase commit).
- * The name may include the kind, as in `saga/trip`. A name without a kind matches definitions of every kind.
- */
-function nameFilter(name: string | undefined): { readonly names?: readonly string[] } {
-  if (name === undefined) return {}
-  return { names: name.includes('/') ? [name] : kinds.map((kind) => `${kind}/${name}`) }
 }
 
 function unknownRunError(id: string): CliError {

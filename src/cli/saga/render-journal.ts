@@ -22,6 +22,8 @@ export interface JournalLine {
   readonly end: 'done' | 'failed' | 'refused' | 'open' | 'forward' | 'back' | 'parked' | 'redriven'
   readonly result?: unknown
   readonly error?: RunError
+  /** The errors of the attempts that were retried, each with the number of the attempt. A repeated error appears once. */
+  readonly retried?: readonly { readonly attempt: number; readonly error: RunError }[]
   /** The time of the event in milliseconds since 1970, if the journal records it. */
   readonly at?: number
 }
@@ -36,10 +38,11 @@ export function journalLines(records: readonly RunRecord[]): JournalLine[] {
     const runLevelLine = { number, step: '', operation: '', attempts: null }
     switch (record.kind) {
       case 'call': {
-        const { branch, operation, attempt } = record
+        const { branch, operation, attempt, previousError } = record
         const openLine = openCalls.get(`${branch}/${operation}`)
         if (openLine?.attempts != null) {
           openLine.attempts = [openLine.attempts[0], attempt]
+          if (previousError !== undefined) openLine.retried = [...(openLine.retried ?? []), { attempt: attempt - 1, error: previousError }]
           break
         }
         const line: MutableLine = { number, step: branch, operation, attempts: [attempt, attempt], end: 'open' }

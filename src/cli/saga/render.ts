@@ -81,6 +81,20 @@ function printJournal(terminal: Terminal, { records, status }: RunStory): void {
     describeLine(line, status),
   ])
   for (const line of formatTable([heading, ...rows], ['right', 'left', 'left', 'right'])) terminal.print(line)
+  printErrors(terminal, lines)
+}
+
+/** Prints the errors of the calls in full, because the table shortens an error and omits the attempts that were retried. */
+function printErrors(terminal: Terminal, lines: readonly JournalLine[]): void {
+  for (const { step, operation, attempts, retried = [], error: last } of lines) {
+    if (attempts === null) continue
+    const isNew = last !== undefined && last.message !== retried.at(-1)?.error.message
+    for (const { attempt, error } of isNew ? [...retried, { attempt: attempts[1], error: last }] : retried) {
+      terminal.print()
+      terminal.print(`  ${terminal.style('dim', `${operation} of '${step}', attempt ${attempt}:`)} ${error.code}`)
+      terminal.print(`    ${error.message}`)
+    }
+  }
 }
 
 function describeLine(line: JournalLine, status: RunStory['status']): string {

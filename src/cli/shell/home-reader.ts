@@ -3,9 +3,9 @@
  * works when no node is running.
  */
 import { statSync } from 'node:fs'
-import { type DeadLetterDocument, deadLetterDocument } from '../../edge/routes/admin.ts'
 import type { DeadLetter, StoredOutcome } from '../../home/contract.ts'
 import type { ReadOnlyHome } from '../../home/sqlite/read-only-home.ts'
+import { type DeadLetterReader, readDeadLetters } from '../../link/dead-letters/inspect.ts'
 import { scopedId } from '../../owner/outcome.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
@@ -20,20 +20,17 @@ interface HomeReader {
   close(): void
 }
 
-export async function localDeadLetters(
-  dataDir: string,
-  { after, limit }: { readonly after: number; readonly limit: number },
-): Promise<{ deadLetters: DeadLetterDocument[]; more: boolean }> {
-  const deadLetters = await withReader(dataDir, (reader) => reader.deadLetters(after, limit))
-  return { deadLetters: deadLetters.map(deadLetterDocument), more: deadLetters.length === limit }
-}
-
-export async function localDeadEvents(
-  dataDir: string,
-  { after, limit }: { readonly after: number; readonly limit: number },
-): Promise<{ deadEvents: DeadItem[]; more: boolean }> {
-  const deadEvents = await withReader(dataDir, (reader) => reader.deadEvents(after, limit))
-  return { deadEvents, more: deadEvents.length === limit }
+export function localDeadLetters(dataDir: string): DeadLetterReader {
+  return readDeadLetters({
+    deadLetters: ({ after, limit }) => withReader(dataDir, (reader) => reader.deadLetters(after, limit)),
+    deadEvents: ({ after, limit }) => withReader(dataDir, (reader) => reader.deadEvents(after, limit)),
+    async deadLetter(position) {
+      const [found] = await withReader(dataDir, (reader) => reader.deadLetters(position - 1, 1))
+      if (found?.position === position) return found
+      const message = `There is no dead letter at position ${position}.`
+      throw new CliError(exitCodes.failed, 'dead-letter-unknown', message, 'List them: headrace dlq ls.')
+    },
+  })
 }
 
 /**

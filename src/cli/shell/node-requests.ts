@@ -24,6 +24,8 @@ const replyTimeoutMs = 10_000
 
 export const defaultUrl = 'http://127.0.0.1:8080'
 
+const needsSecret = (path: string): boolean => path.startsWith('/admin/') || path.startsWith('/console/')
+
 /**
  * Sends one request to the node. Throws an error with the exit code `unavailable` if the node cannot be reached, or if
  * the request failed because of a redirect.
@@ -35,7 +37,7 @@ export async function requestNode(
   headers: Readonly<Record<string, string>> = {},
 ): Promise<RemoteReply> {
   const reply = await fetchReply(options, method, path, headers)
-  const hadCredentials = path.startsWith('/admin/') || Object.keys(headers).some((name) => /^(authorization|cookie)$/i.test(name))
+  const hadCredentials = needsSecret(path) || Object.keys(headers).some((name) => /^(authorization|cookie)$/i.test(name))
   if (reply.redirect !== undefined && isCausedByRedirect(reply.redirect, options.url, reply.status, hadCredentials))
     throw redirectError(reply.redirect, options.url, path)
   return reply
@@ -53,7 +55,7 @@ async function fetchReply(
 ): Promise<RemoteReply> {
   try {
     const signal = AbortSignal.timeout(replyTimeoutMs)
-    const response = path.startsWith('/admin/')
+    const response = needsSecret(path)
       ? await fetchAdmin(options.url + path, { method, token: options.adminToken, body: options.body, signal })
       : await fetch(options.url + path, { method, headers, signal })
     return { status: response.status, text: await response.text(), redirect: redirectOf(response, options.url + path) }
@@ -115,9 +117,13 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
   const hint =
     name === 'admin-refused'
       ? "Run this command on the node's machine, as the user who runs the node. Or set HEADRACE_ADMIN_TOKEN."
-      : status === 404 && path.startsWith('/admin/') && !['dead-letter-unknown', 'follow-up-unknown'].includes(name)
+      : status === 404 &&
+          path.startsWith('/admin/') &&
+          !['dead-letter-unknown', 'follow-up-unknown', 'outcome-missing', 'command-unknown'].includes(name)
         ? 'Specify the operations port, such as --url :9090. That port is set by --operations-port or, in your own server, by the plugin option operations: { port: 9090 }.'
-        : undefined
+        : status === 404 && path.startsWith('/console/')
+          ? 'Specify the operations port if the node has one, such as --url :9090. In your own server, add the prefix of the plugin, such as --url :3000/hr.'
+          : undefined
   return new CliError(
     exitCodes.failed,
     name,

@@ -10,6 +10,30 @@ import { logLevels } from './console-log.ts'
 import type { StartOptions } from './serve-app.ts'
 import { watchInfo } from '../watch/watched-process.ts'
 
+const shortHelp = `Usage: headrace start [options] <app>
+
+Serves the app that a file such as app.ts exports, over HTTP. The console at
+/console/ shows the running app in a browser: headrace console signs you in.
+
+Options:
+  --port <n>             port to listen on (default: ${serverTable.port.default})
+  --host <address>       address to listen on (default: 127.0.0.1)
+  --data <folder>        directory for the SQLite databases (default: ./data)
+  --watch                restart when the app or a file that it imports changes
+  --log-level <level>    error, warn, info, or debug for a line per command
+  --json                 print events and the log to stdout as JSON lines
+  --admin-token <token>  open /admin to any client that sends this token
+  --operations-port <n>  serve /admin, /metrics and the probes on this port
+  --edges <n>            number of HTTP processes (default: 1)
+  --queue <url>          queue or log that commands go through
+
+Examples:
+  headrace start app.ts --watch --log-level debug
+  headrace start app.ts --host 0.0.0.0 --port 3000 --data /var/lib/shop
+
+All flags, limits and exit codes: headrace start --help --all
+`
+
 const help = `
 The file must export an app: export default defineApp({ … }). TypeScript runs
 without a build step.
@@ -81,7 +105,14 @@ export function addStart(program: Command): void {
     )
     .option('--watch', 'restart when the app or a file that it imports changes')
     .option('--json', 'print events and the log to stdout as JSON lines')
-    .addHelpText('after', help)
+    .option('--all', 'with --help, show all flags, limits and exit codes')
+  const wantsAll = (): boolean => command.opts()['all'] === true
+  command.addHelpText('after', () => (wantsAll() ? help : ''))
+  const fullHelp = command.helpInformation.bind(command)
+  command.helpInformation = (context) => (wantsAll() ? fullHelp(context) : shortHelp)
+  command.hook('preAction', () => {
+    if (wantsAll()) command.error("option '--all' needs --help")
+  })
   for (const [heading, limits] of Object.entries(limitTables)) addLimitFlags(command, heading, limits)
   addOldFlags(command, integerParser(0))
   command.action(

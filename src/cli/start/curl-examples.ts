@@ -2,7 +2,7 @@
 import { parametersOf } from '../../client/query-parameters.ts'
 import type { AppDescription } from '../../link/contract.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
-import { sampleInput } from './sample-input.ts'
+import { sampleInput } from '../../std/json/sample-input.ts'
 
 /** The part of an OpenAPI document that is needed to generate example inputs. */
 export interface InputSchemas {

@@ -13,7 +13,7 @@ export function serveEdge(served: ServedApp, flags: ServerFlags, logger: Fastify
   const { host, port, adminToken: token, operationsPort, operationsHost } = flags
   const operationsOptions: ServeOptions =
     operationsPort === undefined
-      ? { register: (fastify, link) => void fastify.register(adminRoutes, { link, token, prefix: '/admin' }) }
+      ? { register: (fastify, link) => void fastify.register(adminRoutes, { link, token, prefix: '/admin' }), console: { token } }
       : {
           operations: {
             port: operationsPort,

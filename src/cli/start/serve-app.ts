@@ -14,6 +14,7 @@ import type { HeadraceError } from '../../std/errors/errors.ts'
 import { formatDuration, pluralize } from '../../std/text/format.ts'
 import { aborted, withAbort } from '../../std/async/timeout.ts'
 import type { EdgeLaunchConfig } from './edge-main.ts'
+import { consoleCommand, reachableUrl } from '../console/sign-in-link.ts'
 import { listenForShutdown } from '../shell/shutdown-signals.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
 import { pickLimits } from '../shell/flags.ts'
@@ -154,11 +155,13 @@ async function announce(
   const { name, commands, queries, dataDir, recovered, room: capacitySummary } = description
   // `performance.now()` counts from the start of the process, so its value is the startup time.
   const readyMs = performance.now()
+  const consoleUrl = `${reachableUrl(operationsUrl ?? url)}/console/`
   terminal.printJson({
     event: 'ready',
     app: name,
     url,
     operationsUrl,
+    consoleUrl,
     pid: process.pid,
     dataDir,
     ...(queue === null ? {} : { queue }),
@@ -182,6 +185,7 @@ async function announce(
   const rows = [
     ['listening', terminal.style('cyan', url)],
     ...(operationsUrl === undefined ? [] : [['operators', terminal.style('cyan', operationsUrl)]]),
+    ['console', terminal.style('cyan', consoleUrl)],
     // The data directory does not exist if home is a PostgreSQL database.
     ...(existsSync(dataDir) ? [['data', dataDir]] : []),
     ...(queue === null ? [] : [['queue', queue]]),
@@ -203,6 +207,7 @@ async function announce(
   const openapi = await link.operations.openapi('').catch(() => null)
   if (openapi !== null) {
     terminal.print('Try:')
+    terminal.print(`  ${consoleCommand(operationsUrl ?? url)}`)
     for (const line of curlExamples(description, JSON.parse(openapi) as InputSchemas, url, operationsUrl)) terminal.print(`  ${line}`)
     terminal.print()
   }

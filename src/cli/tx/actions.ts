@@ -1,15 +1,15 @@
 /** Implements `headrace tx ls`, `headrace tx show` and `headrace tx resolve`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { pluralize } from '../../std/text/format.ts'
 import type { Deployment } from '../../transaction/coordinator/deployment-databases.ts'
 import { type Doubt, type DoubtVerdict, resolveDoubt, showDoubt } from '../../transaction/coordinator/in-doubt.ts'
+import { doubtVerdicts, listPersistentDoubts, readBranchStates, retryWhileBusy } from '../../transaction/coordinator/inspect.ts'
 import { parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import type { DatabaseFlags } from '../shell/database-arguments.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { resolutionAdvice } from './resolution-advice.ts'
+import { resolutionAdvice } from '../../transaction/coordinator/resolution-advice.ts'
 import { printUnavailable, printBranches, printDoubt, printDoubts } from './render.ts'
 import { openDeployments, type OpenOptions, type Deployments } from './open-databases.ts'
 
@@ -22,17 +22,10 @@ export interface ResolveFlags extends DatabaseFlags {
   readonly yes?: boolean
 }
 
-const verdicts: readonly DoubtVerdict[] = ['commit', 'abort', 'forget']
-
-/** How long to keep retrying while another database session holds a branch of the transaction, in milliseconds. */
-const busyRetryMsMax = 10_000
-const retryBaseMs = 100
-const retryMsMax = 1_000
-
 /** Prints the transactions that are in doubt. Resolves with the exit code. */
 export async function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   return withDeployments(flags, { deployment: flags.deployment }, async (deployments) => {
-    const doubts = await listPersistentDoubts(deployments, flags.stillAfter ?? 0)
+    const doubts = await listPersistentDoubts(() => deployments.listDoubts(), flags.stillAfter ?? 0)
     const { unavailable } = deployments
     terminal.printJson({ doubts, away: unavailable })
     if (doubts.length > 0) printDoubts(terminal, doubts)
@@ -46,18 +39,6 @@ export async function list(terminal: Terminal, flags: ListFlags): Promise<number
     else terminal.print('Nothing in doubt in the databases that answered.')
     return unavailable.length > 0 ? exitCodes.unavailable : doubts.length > 0 ? exitCodes.failed : exitCodes.ok
   })
-}
-
-/**
- * Checks twice, `afterMs` apart, and returns the transactions that were in doubt both times. This filters out running
- * transactions, which are briefly in doubt while they commit.
- */
-async function listPersistentDoubts(deployments: Deployments, afterMs: number): Promise<Doubt[]> {
-  const first = await deployments.listDoubts()
-  if (afterMs === 0 || first.length === 0) return first
-  await pause(afterMs)
-  const before = new Set(first.map(({ gid }) => gid))
-  return (await deployments.listDoubts()).filter(({ gid }) => before.has(gid))
 }
 
 /** Prints everything that is known about one in-doubt transaction. Resolves with the exit code. */
@@ -74,9 +55,9 @@ export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string
 
 /** Commits, aborts or forgets an in-doubt transaction after the operator confirms. Resolves with the exit code. */
 export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: string, verdict: string): Promise<number> {
-  const parsedVerdict = verdicts.find((each) => each === verdict)
+  const parsedVerdict = doubtVerdicts.find((each) => each === verdict)
   if (parsedVerdict === undefined)
-    throw new CliError(exitCodes.usage, 'usage', `'${verdict}' is not a valid verdict.`, `Use one of ${verdicts.join(', ')}.`)
+    throw new CliError(exitCodes.usage, 'usage', `'${verdict}' is not a valid verdict.`, `Use one of ${doubtVerdicts.join(', ')}.`)
   return withDeployments(flags, { deployment: deploymentOf(gid), writable: true }, async (deployments) => {
     const doubt = await requireDoubt(deployments, gid)
     terminal.note(`${gid} is ${doubt.state}: ${doubt.message}`)
@@ -84,7 +65,7 @@ export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: stri
       terminal.note(line)
     if (!(await confirmAction(terminal, { action: describeAction(doubt, parsedVerdict), yes: flags.yes }))) return exitCodes.failed
     const opened = singleDeployment(deployments)
-    await resolveWithRetry(opened, gid, parsedVerdict)
+    await retryWhileBusy(() => resolveDoubt(opened, gid, parsedVerdict)).catch(rethrowRefusal)
     const remaining = await showDoubt(opened, gid)
     const { branches } = remaining ?? { branches: await readBranchStates(opened, doubt) }
     terminal.printJson({ gid, verdict: parsedVerdict, resolved: remaining === null, left: remaining })
@@ -98,37 +79,11 @@ export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: stri
   })
 }
 
-async function resolveWithRetry(opened: Deployment, gid: string, verdict: DoubtVerdict): Promise<void> {
-  const deadline = performance.now() + busyRetryMsMax
-  for (let attempt = 0; ; attempt++) {
-    try {
-      return await resolveDoubt(opened, gid, verdict)
-    } catch (error) {
-      if (!HeadraceError.is(error)) throw error
-      // The safety rules for resolving a transaction manually have refused the operator's verdict (commit, abort or forget). The
-      // command line itself is valid, so this is not a usage error.
-      if (error.code === 'option-invalid') throw new CliError(exitCodes.failed, 'resolve-refused', error.message)
-      if (error.code === 'transaction-heuristic') throw new CliError(exitCodes.failed, error.code, error.message)
-      if (error.code !== 'sql-busy' || performance.now() > deadline) throw error
-    }
-    await pause(backoffMs(attempt, retryBaseMs, retryMsMax))
-  }
-}
-
-/**
- * Returns the current state of each branch that was in doubt. The state comes from the marker row that the branch wrote
- * into its database.
- */
-async function readBranchStates(opened: Deployment, { gid, branches }: Doubt): Promise<Doubt['branches']> {
-  return Promise.all(
-    branches.map(async (branch) => {
-      const marker = await opened.participants
-        .get(branch.participant)
-        ?.marker(gid)
-        .catch(() => null)
-      return { ...branch, preparedAt: null, state: marker ?? branch.state }
-    }),
-  )
+/** If the safety rules refuse the operator's verdict, the command line itself is still valid, so that is not a usage error. */
+function rethrowRefusal(error: unknown): never {
+  if (!HeadraceError.is(error)) throw error
+  if (error.code === 'option-invalid') throw new CliError(exitCodes.failed, 'resolve-refused', error.message)
+  throw error.code === 'transaction-heuristic' ? new CliError(exitCodes.failed, error.code, error.message) : error
 }
 
 function describeAction({ gid, branches }: Doubt, verdict: DoubtVerdict): string {

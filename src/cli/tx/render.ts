@@ -1,10 +1,11 @@
 /** Formats in-doubt transactions for display in a terminal. */
 import { formatDuration } from '../../std/text/format.ts'
-import type { Doubt, DoubtBranch, DoubtState, DoubtVerdict } from '../../transaction/coordinator/in-doubt.ts'
+import type { Doubt, DoubtBranch, DoubtState } from '../../transaction/coordinator/in-doubt.ts'
 import { parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
 import { type Style, formatTable, type Terminal } from '../shell/terminal.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
-import { type Advice, mayHaveEnded } from './resolution-advice.ts'
+import { acceptedVerdicts } from '../../transaction/coordinator/inspect.ts'
+import type { Advice } from '../../transaction/coordinator/resolution-advice.ts'
 import type { UnavailableDatabase } from './open-databases.ts'
 
 const stateStyles: Readonly<Record<DoubtState, Style>> = {
@@ -74,7 +75,9 @@ export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | nu
   terminal.print()
   printBranches(terminal, branches)
   terminal.print()
-  const [first, ...more] = advice?.ifHomeIsLost ? [advice.ifHomeIsLost] : possibleVerdicts(doubt)
+  // A transaction that was ended by hand can be forgotten after the repair, even if one of its databases is away now.
+  const mustRepair = state === 'heuristic' && branches.every((branch) => branch.state !== 'prepared')
+  const [first, ...more] = advice?.ifHomeIsLost ? [advice.ifHomeIsLost] : mustRepair ? ['forget'] : acceptedVerdicts(doubt)
   if (state !== 'heuristic' && state !== 'away') terminal.print(`  ${remedy(doubt) ?? ''}`)
   if (advice !== null) for (const line of ['', ...advice.why, '']) terminal.print(line && `  ${line}`)
   if (first === undefined) return
@@ -114,18 +117,6 @@ function remedy({ state, gid }: Doubt): string | null {
     default:
       return null
   }
-}
-
-/**
- * Returns the resolutions ('commit', 'abort' or 'forget') that `headrace tx resolve` is expected to accept for this
- * in-doubt transaction, based on the known evidence.
- */
-function possibleVerdicts(doubt: Doubt): readonly DoubtVerdict[] {
-  const { state, home, verdict, branches } = doubt
-  if (!branches.some((branch) => branch.state === 'prepared')) return state === 'heuristic' ? ['forget'] : []
-  if (verdict !== null) return [verdict]
-  if (mayHaveEnded(doubt)) return []
-  return home === null || state === 'away' ? ['commit', 'abort'] : ['abort']
 }
 
 const formatTime = (ms: number): string => new Date(ms).toISOString()

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import type { Deployment } from '../../transaction/coordinator/deployment-databases.ts'
 import type { Doubt } from '../../transaction/coordinator/in-doubt.ts'
 import type { Terminal } from '../shell/terminal.ts'
-import { resolutionAdvice } from './resolution-advice.ts'
+import { resolutionAdvice } from '../../transaction/coordinator/resolution-advice.ts'
 import { printDoubt } from './render.ts'
 
 const claimed = { decisions: async () => [{ participants: ['shop'] }] }

@@ -9,6 +9,8 @@
  * holds.
  */
 import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { sessionKeyVariable } from '../../admin/console-access.ts'
 import { relative } from 'node:path'
 import { resolveExistingFile } from '../../process/app-file.ts'
 import { mainFile } from '../../process/package-info.ts'
@@ -68,6 +70,9 @@ async function nextChange(sources: SourceFiles, signal: AbortSignal): Promise<st
   return first ?? null
 }
 
+/** Every restart has a new admin key. This key outlives the restarts, so that an open console stays signed in. */
+const sessionKey = randomBytes(32).toString('base64url')
+
 class WatchedProgram {
   isRunning = true
   readonly #terminal: Terminal
@@ -79,7 +84,11 @@ class WatchedProgram {
     this.#terminal = terminal
     this.#process = spawn(process.execPath, [...process.execArgv, mainFile(), ...process.argv.slice(2)], {
       stdio: ['inherit', 'inherit', 'inherit', 'pipe'],
-      env: { ...process.env, [watchedVariable]: JSON.stringify({ again: wasRunning } satisfies WatchInfo) },
+      env: {
+        ...process.env,
+        [sessionKeyVariable]: sessionKey,
+        [watchedVariable]: JSON.stringify({ again: wasRunning } satisfies WatchInfo),
+      },
     })
     this.#exited = new Promise<string>((resolve) => {
       this.#process.on('exit', (code, signal) => resolve(signal === null ? `with code ${code}` : `by ${signal}`))

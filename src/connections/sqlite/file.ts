@@ -8,6 +8,8 @@
  * Code that writes to a file must open it through writer.ts.
  */
 import { existsSync } from 'node:fs'
+import { hostname } from 'node:os'
+import { resolve } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { warnOfExposedFiles } from '../../std/os/permission-warnings.ts'
@@ -156,3 +158,6 @@ export function checkFile(file: unknown): void {
   if (typeof file !== 'string' || file === '' || file === ':memory:' || file.includes('\0'))
     throw new HeadraceError('option-invalid', 'file must be the path of a SQLite file.')
 }
+
+/** Identifies a file among the files of all nodes. The same path on two machines names two files. */
+export const fileLocation = (file: string): string => `${hostname()}:${resolve(file)}`

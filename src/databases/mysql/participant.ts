@@ -109,6 +109,10 @@ export class MysqlParticipant implements Participant {
     this.reader = readerOf((call) => this.#read(call))
   }
 
+  get location(): string {
+    return this.#options.address
+  }
+
   openReadScope(): ReadDatabase {
     const variables = new Set<string>()
     return readerOf(async (call) => {

@@ -7,6 +7,7 @@
  * https://www.postgresql.org/docs/current/sql-prepare-transaction.html
  */
 import type { ReadDatabase, Row } from '../contract.ts'
+import { redactUrl } from '../../connections/url.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type {
   BranchEnd,
@@ -95,6 +96,12 @@ export class PostgresParticipant implements Participant {
   readonly #callDeadlineMs: number
   #preparedMax: number | null = null
   #isVerified = false
+
+  /** The role is part of the location, because the search path may depend on it. A pool of the user has no known location. */
+  get location(): string | undefined {
+    const url = this.#options.settings?.().connectionString
+    return url === undefined ? undefined : redactUrl(url, '')
+  }
 
   /** `readers` provides the read-only connections. It is null if the user supplied the pool. */
   constructor(name: string, options: ResolvedOptions & MigrationOptions, branches: Connections, readers: Connections | null) {

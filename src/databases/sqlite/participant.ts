@@ -22,6 +22,7 @@ import type {
   PreparedBranch,
 } from '../participant-contract.ts'
 import { SqliteBranch } from './branch.ts'
+import { fileLocation } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { readHandle } from './database-handles.ts'
@@ -45,6 +46,7 @@ const timeoutMsMax = 3_600_000
 export class SqliteParticipant implements Participant {
   readonly name: string
   readonly engine = 'sqlite'
+  readonly location: string
   readonly canPrepare = false
   readonly canDecide = true
   readonly reader: ReadDatabase
@@ -53,6 +55,7 @@ export class SqliteParticipant implements Participant {
 
   constructor(options: ConnectionsOptions) {
     this.name = options.name
+    this.location = fileLocation(options.path)
     this.#options = options
     this.#file = new Connections(options)
     this.reader = readHandle((call) => this.#file.read(({ readMethods }) => readMethods.run(call)))

@@ -36,11 +36,12 @@ export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge
   const handler = (request: CommandRequest, reply: FastifyReply): void =>
     authenticate(edge, request, reply, send, (request as AuthenticatedRequest)[senderKey])
   fastify.decorateRequest(senderKey, null)
-  let isWrapped = false
+  let isWrapped: boolean | undefined
   let mustDefer: boolean | undefined
   // This hook runs after the `onRoute` hooks of the enclosing server, so it can see whether they have wrapped the handler.
   fastify.addHook('onRoute', (route) => {
-    if (route.method === 'POST') isWrapped = route.handler !== handler
+    // The first route that the hook sees is the one below. Later routes, such as the console's, have other handlers.
+    isWrapped ??= route.handler !== handler
   })
   fastify.route({
     method: 'POST',
@@ -49,7 +50,7 @@ export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge
     preParsing(rawRequest, _reply, _payload, done) {
       const request = rawRequest as AuthenticatedRequest
       edge.requests += 1
-      mustDefer ??= isWrapped || hasLateHooks(request)
+      mustDefer ??= isWrapped === true || hasLateHooks(request)
       // If other code is already reading the request body, also defer authentication until the body has been read. Otherwise the
       // body's data would be lost while this hook waits for the authentication.
       if (mustDefer || request.raw.readableFlowing === true) return done()

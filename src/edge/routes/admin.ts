@@ -1,10 +1,14 @@
 /**
- * Routes for the operators of a node: dead letters, follow-ups, blocked keys and status.
+ * Routes for the operators of a node: status, commands, dead letters, follow-ups, blocked keys and nodes.
  *
  *   await fastify.register(adminRoutes, { link, prefix: '/admin' })
  *
  *   GET  /admin/status
  *   GET  /admin/doctor                              current problems, causes first; 200 even if there are problems
+ *   GET  /admin/commands                            the latest commands (see history-routes.ts)
+ *   GET  /admin/activity                            (see history-routes.ts)
+ *   GET  /admin/attention                           what waits for an operator (see attention-routes.ts)
+ *   POST /admin/attention
  *   GET  /admin/dead-letters?after=0&limit=100
  *   GET  /admin/dead-letters/:position
  *   POST /admin/dead-letters/:position/redrive      if the id was reused, drops the letter and reports that
@@ -14,6 +18,7 @@
  *   POST /admin/dead-events/:position/redrive
  *   POST /admin/dead-events/:position/drop
  *   GET  /admin/follow-ups                          with further routes below this path (see follow-up-routes.ts)
+ *   GET  /admin/agenda                              (see follow-up-routes.ts)
  *   GET  /admin/blocked-keys
  *   GET  /admin/nodes
  *   POST /admin/nodes/:name/drain
@@ -22,16 +27,18 @@
  * `admin/access-control.ts` decides which requests may use these routes.
  */
 import { maxHeaderSize, type Server } from 'node:http'
-import type { FastifyPluginAsync } from 'fastify'
+import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import { guardAdminRoutes, type GuardOptions } from '../../admin/access-control.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
-import type { DeadLetter } from '../../home/contract.ts'
-import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { diagnose } from '../../link/app-health-diagnostics.ts'
+import { inspectDeadLetters } from '../../link/dead-letters/inspect.ts'
 import { forward } from '../../link/forward.ts'
-import { pageOf, parseWholeNumber } from './admin-parameters.ts'
+import { inspectNodes } from '../../link/nodes/inspect.ts'
+import { pageOf, parseWholeNumber, type QueryParameters } from './admin-parameters.ts'
+import { attentionRoutes } from './attention-routes.ts'
 import { followUpRoutes } from './follow-up-routes.ts'
+import { historyRoutes } from './history-routes.ts'
 import { asHeadraceError, reportProblem, sendProblem } from './problem-document.ts'
 import { redriveRoute } from './redrive-route.ts'
 
@@ -50,9 +57,14 @@ export interface AdminOptions extends GuardOptions {
 }
 
 /** Registers the admin routes. Throws 'option-invalid' if the token is too short. */
-export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { link, pluginPrefix, callers = fastify.server, token }) => {
+export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, options) => {
   fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
-  guardAdminRoutes(fastify, { token })
+  guardAdminRoutes(fastify, { token: options.token })
+  addAdminRoutes(fastify, options)
+}
+
+/** Adds the admin routes to an encapsulated Fastify instance. The caller must have protected the instance. */
+export function addAdminRoutes(fastify: FastifyInstance, { link, pluginPrefix, callers = fastify.server }: AdminOptions): void {
   fastify.setErrorHandler((error, _request, reply) =>
     sendProblem(reply, reportProblem(asHeadraceError(error), fastify.log, 'an admin request failed')),
   )
@@ -63,82 +75,37 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, { l
     const counts = { ...status.counts, queued: status.counts.waiting, queuedBytes: status.counts.waitingBytes }
     return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
   })
-  const report = singleFlight(() => diagnose(forward(() => link).operations))
+  const { operations } = forward(() => link)
+  const report = singleFlight(() => diagnose(operations))
   fastify.get('/doctor', () => report())
-  fastify.get<{ Querystring: Record<string, unknown> }>('/dead-letters', async ({ query }) => {
-    const page = pageOf(query)
+  fastify.register(followUpRoutes, { link })
+  fastify.register(historyRoutes, { link })
+  fastify.register(attentionRoutes, { link })
+
+  const deadLetters = inspectDeadLetters(operations)
+  fastify.get<WithQuery>('/dead-letters', async ({ query }) => {
     const bound =
       query['bytes'] === undefined ? null : { bytesMax: Math.max(1, parseWholeNumber('bytes', query['bytes'], Number.MAX_SAFE_INTEGER)) }
-    const found = await link.operations.deadLetters({ ...page, ...bound })
-    // The owner does not report whether the byte limit cut the page of dead letters short. So with a byte limit, any non-empty
-    // page may be followed by more.
-    return { deadLetters: found.map(deadLetterDocument), more: bound === null ? found.length === page.limit : found.length > 0 }
+    return deadLetters.list({ ...pageOf(query), ...bound })
   })
-  fastify.get<{ Params: { position: string } }>('/dead-letters/:position', async ({ params }) =>
-    deadLetterDocument(await link.operations.deadLetter(positionOf(params))),
-  )
-  fastify.post<{ Params: { position: string } }>('/dead-letters/:position/redrive', async ({ params }) => {
-    const position = positionOf(params)
-    const reusedState = await link.operations.redrive(position)
-    return reusedState === undefined ? { position, done: 'redrive' } : { position, done: 'drop', message: idReusedMessages[reusedState] }
-  })
-  fastify.post<{ Params: { position: string } }>('/dead-letters/:position/drop', async ({ params }) => {
-    const position = positionOf(params)
-    await link.operations.drop(position)
-    return { position, done: 'drop' }
-  })
-  fastify.register(redriveRoute, { link })
-  fastify.register(followUpRoutes, { link })
-  const events = forward(() => link).operations
-  fastify.get<{ Querystring: Record<string, unknown> }>('/dead-events', async ({ query }) => {
-    const page = pageOf(query)
-    const deadEvents = await events.deadEvents(page)
-    return { deadEvents, more: deadEvents.length === page.limit }
-  })
-  for (const done of ['redrive', 'drop'] as const) {
-    fastify.post<{ Params: { position: string } }>(`/dead-events/:position/${done}`, async ({ params }) => {
-      const position = positionOf(params)
-      await events[`${done}Event`](position)
-      return { position, done }
-    })
+  fastify.get<WithPosition>('/dead-letters/:position', async ({ params }) => deadLetters.show(positionOf(params)))
+  fastify.get<WithQuery>('/dead-events', async ({ query }) => deadLetters.listEvents(pageOf(query)))
+  for (const action of ['redrive', 'drop'] as const) {
+    fastify.post<WithPosition>(`/dead-letters/:position/${action}`, async ({ params }) => deadLetters.act(action, positionOf(params)))
+    fastify.post<WithPosition>(`/dead-events/:position/${action}`, async ({ params }) => deadLetters.actOnEvent(action, positionOf(params)))
   }
-  fastify.get('/blocked-keys', async () => ({ blockedKeys: await link.operations.blockedKeys() }))
+  fastify.register(redriveRoute, { deadLetters })
+  fastify.get('/blocked-keys', async () => ({ blockedKeys: await deadLetters.blockedKeys() }))
+
+  const nodes = inspectNodes(operations)
   const headerBytesMax = (callers as { readonly maxHeaderSize?: number }).maxHeaderSize || maxHeaderSize
-  fastify.get('/nodes', async () => ({ nodes: await link.operations.nodes(), pluginPrefix, headerBytesMax }))
-  for (const done of ['drain', 'resume'] as const) {
-    fastify.post<{ Params: { name: string } }>(`/nodes/:name/${done}`, async ({ params: { name } }) => {
-      await link.operations.drain(name, done === 'drain')
-      return { node: name, done }
-    })
-  }
+  fastify.get('/nodes', async () => ({ ...(await nodes.list()), pluginPrefix, headerBytesMax }))
+  for (const action of ['drain', 'resume'] as const)
+    fastify.post<{ Params: { name: string } }>(`/nodes/:name/${action}`, ({ params }) => nodes.act(action, params.name))
 }
 
-/** Messages that explain why a dead letter was dropped instead of redriven. */
-const idReusedMessages = {
-  decided:
-    'A command with the same id was resent and already has an outcome. An id is applied only once, so the dead letter was dropped instead of redriven.',
-  waiting:
-    'A command with the same id was resent and is still queued. An id is applied only once, so the dead letter was dropped instead of redriven.',
-}
-
-/** A dead letter in the form that operators receive. `id` is the id that the caller sent, and `caller` and `input` are parsed JSON. */
-export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input' | 'followUp'> {
-  /** The caller's identity, or null if the command had none. */
-  readonly caller: unknown
-  readonly input: unknown
-  /** Present if the app itself sent the command. `performed` is the parsed result of `perform`, if a call has succeeded. */
-  readonly followUp?: (Omit<FollowUpOrigin, 'performed'> & { readonly performed?: unknown }) | undefined
-}
-
-export function deadLetterDocument(deadLetter: DeadLetter): DeadLetterDocument {
-  // Home stores an id as command/tenant/id, which makes it unique across all commands and tenants. Strip the first two parts.
-  const id = deadLetter.id.split('/').slice(2).join('/')
-  const caller: unknown = deadLetter.caller === '' ? null : JSON.parse(deadLetter.caller)
-  const document = { ...deadLetter, id, caller, input: JSON.parse(deadLetter.input) as unknown }
-  const { followUp } = deadLetter
-  if (followUp?.performed === undefined) return document
-  return { ...document, followUp: { ...followUp, performed: JSON.parse(followUp.performed) as unknown } }
-}
+type WithQuery = { Querystring: QueryParameters }
+type WithPosition = { Params: { position: string } }
 
 function positionOf({ position }: { readonly position: string }): number {
   return parseWholeNumber('position', position, Number.MAX_SAFE_INTEGER)

@@ -7,15 +7,16 @@
  *   GET  /admin/follow-ups/named?name=…
  *   POST /admin/follow-ups/named/cancel?name=…
  *   POST /admin/follow-ups/allow-perform
+ *   GET  /admin/agenda?from=…&limit=100
  *
  * A name is any text, such as '17' or '..', so it is never a part of the path.
  */
 import type { FastifyPluginAsync } from 'fastify'
-import type { Link, OperationName } from '../../link/contract.ts'
-import type { FollowUpList, FollowUpRef, FollowUpView } from '../../link/follow-up-contract.ts'
-import { callOperation, createOperations } from '../../link/forward.ts'
+import type { Link } from '../../link/contract.ts'
+import { agendaFromMax, type FollowUpList, type FollowUpRef, type FollowUpView } from '../../link/follow-up-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { pageOf, parseWholeNumber, type QueryParameters, textOf } from './admin-parameters.ts'
+import { laterOperations } from './later-operations.ts'
 
 /** A follow-up in the form that operators receive. `input` is parsed JSON. */
 export interface FollowUpDocument extends Omit<FollowUpView, 'input'> {
@@ -35,8 +36,10 @@ interface RefRequest {
 }
 
 export const followUpRoutes: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
-  const operations = createOperations(['followUps', 'followUp', 'cancelFollowUp', 'allowPerform'], (name, args) =>
-    callOperation(link, name, args).catch((error: unknown) => Promise.reject(explainEarlierRelease(name, error))),
+  const operations = laterOperations(
+    link,
+    ['followUps', 'followUp', 'cancelFollowUp', 'allowPerform', 'agenda'],
+    'does not handle follow-ups',
   )
 
   fastify.get<{ Querystring: QueryParameters }>('/follow-ups', async ({ query }): Promise<FollowUpListDocument> => {
@@ -59,6 +62,14 @@ export const followUpRoutes: FastifyPluginAsync<{ readonly link: Link }> = async
     await operations.allowPerform()
     return { done: 'allow-perform' }
   })
+  fastify.get<{ Querystring: QueryParameters }>('/agenda', async ({ query }) => {
+    const { limit } = pageOf(query)
+    if (limit === 0) throw new HeadraceError('parameter-invalid', 'limit must be at least 1.')
+    return operations.agenda({
+      from: query['from'] === undefined ? undefined : parseWholeNumber('from', query['from'], agendaFromMax),
+      limit,
+    })
+  })
 }
 
 function refOf({ number }: RefRequest['Params'], query: QueryParameters): FollowUpRef {
@@ -69,9 +80,3 @@ function refOf({ number }: RefRequest['Params'], query: QueryParameters): Follow
 }
 
 const followUpDocument = (view: FollowUpView): FollowUpDocument => ({ ...view, input: JSON.parse(view.input) as unknown })
-
-/** An owner of an earlier release treats the name of an unknown operation as a protocol error. */
-function explainEarlierRelease(name: OperationName, error: unknown): unknown {
-  if (!HeadraceError.is(error) || error.code !== 'link-broken' || !error.message.includes(name)) return error
-  return new HeadraceError('route-unknown', 'The owner runs an earlier release, which does not handle follow-ups.')
-}

@@ -1,12 +1,21 @@
 /** Handles GET /outcomes/:command/:id. Responds with the stored outcome, or reports that the command is still pending. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
+import type { CommandAddress } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { prepareOutcomeReply, preparePendingReply } from './responses.ts'
 import type { Edge } from '../edge.ts'
 import { lastEventWasOutcome, openOutcomeStream, retryEventBody, wantsEvents } from './server-sent-events.ts'
 import { checkId } from './headers.ts'
 import { asHeadraceError, reportProblem } from './problem-document.ts'
+
+/** The message is the same whether or not another tenant has used the id. */
+export function missingOutcomeError({ command, tenant, id }: CommandAddress): HeadraceError {
+  return new HeadraceError(
+    'outcome-missing',
+    `The tenant ${JSON.stringify(tenant)} has no outcome ${JSON.stringify(id)} of command ${JSON.stringify(command.slice(0, 64))}. No such command was accepted for this tenant, or its outcome is past the retention period.`,
+  )
+}
 
 export function getOutcome(edge: Edge) {
   return async (request: FastifyRequest<{ Params: { command: string; '*': string } }>, reply: FastifyReply): Promise<unknown> => {
@@ -19,11 +28,7 @@ export function getOutcome(edge: Edge) {
       const { tenant } = await edge.identities.identify(request)
       refuseNamedTenant(headers['headrace-tenant'], edge.link)
       const outcome = await edge.link.outcome({ command, tenant, id })
-      if (outcome.state === 'unknown')
-        throw new HeadraceError(
-          'outcome-missing',
-          `There is no outcome ${JSON.stringify(id)} of command ${JSON.stringify(command.slice(0, 64))}. The command was never accepted, or its outcome is past the retention period.`,
-        )
+      if (outcome.state === 'unknown') throw missingOutcomeError({ command, tenant, id })
       if (asEvents) {
         if (lastEventWasOutcome(headers['last-event-id'])) return await reply.code(204).send()
         return openOutcomeStream(edge, reply, { command, tenant, id }, outcome)

@@ -8,8 +8,8 @@
  * only part of a filter.
  */
 import type { FastifyPluginAsync } from 'fastify'
-import type { Link, ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
-import { forward } from '../../link/forward.ts'
+import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
+import type { DeadLetterInspection } from '../../link/dead-letters/inspect.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseJson } from '../../std/json/parse-json.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
@@ -17,19 +17,14 @@ import { fieldOf } from '../../std/errors/thrown-values.ts'
 const deadLettersMax = 1_000
 const bodyBytesMax = 256 * 1024
 
-export const redriveRoute: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
-  const { operations } = forward(() => link)
+export const redriveRoute: FastifyPluginAsync<{ readonly deadLetters: DeadLetterInspection }> = async (fastify, { deadLetters }) => {
   fastify.removeAllContentTypeParsers()
   fastify.addContentTypeParser('application/json', { parseAs: 'string', bodyLimit: bodyBytesMax }, (_request, body, done) =>
     done(null, body),
   )
   fastify.post<{ Body: string | undefined }>('/dead-letters/redrive', async ({ body }): Promise<RedrivePage> => {
     if (body === undefined) throw new HeadraceError('body-missing')
-    return operations.redriveMany(parseDeadLetters(parseJson(body, { name: 'The body' }))).catch((error: unknown) => {
-      // An owner of an earlier release treats an unknown operation name as a protocol error.
-      if (!HeadraceError.is(error) || error.code !== 'link-broken' || !error.message.includes('redriveMany')) throw error
-      throw new HeadraceError('route-unknown', 'The owner runs an earlier release, which redrives one dead letter at a time.')
-    })
+    return deadLetters.redriveMany(parseDeadLetters(parseJson(body, { name: 'The body' })))
   })
 }
 

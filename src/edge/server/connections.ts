@@ -95,8 +95,11 @@ export function createIdleSweeper(server: Server, lifetime: Lifetime): () => voi
     if ([...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
     for (const socket of sockets) if (socket.bytesRead === 0) socket.destroy()
   }
+  let isSweeping = false
   return () => {
-    if (!server.listening) return
+    // Some versions of Fastify call a `preClose` hook once for each nested plugin.
+    if (!server.listening || isSweeping) return
+    isSweeping = true
     lifetime.every(sweepMs, 'idle', sweep)
     // Disable keep-alive during shutdown. Otherwise a client that sends its next request immediately would never be caught by the
     // periodic check that closes idle connections.

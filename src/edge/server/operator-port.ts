@@ -1,12 +1,13 @@
 /**
- * A separate port for operators. It serves the health probes, the metrics, the OpenAPI document, and the admin routes
- * that `headrace dlq` calls. The hooks of the user's server do not run on this port, so a probe needs no login session.
- * A route can be open on this port without being open on the client port.
+ * A separate port for operators. It serves the health probes, the metrics, the OpenAPI document, the console, and the
+ * admin routes that `headrace dlq` calls. The hooks of the user's server do not run on this port, so a probe needs no
+ * login session. A route can be open on this port without being open on the client port.
  */
-import { fastify as createFastify } from 'fastify'
+import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { checkBoolean, checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { urlOf } from './address.ts'
-import { type AdminOptions, adminRoutes } from '../routes/admin.ts'
+import { adminRoutes } from '../routes/admin.ts'
+import { consoleRoutes } from '../console/routes.ts'
 import type { Edge } from '../edge.ts'
 import { listen } from './listen.ts'
 import { withoutSchemas } from './schemaless-fastify-options.ts'
@@ -45,11 +46,20 @@ export function checkOperationsOptions(options: OperationsOptions): void {
   checkBoolean('exclusive of operations', options.exclusive ?? false)
 }
 
+interface OperatorPortContext {
+  /** The server that receives the clients' requests. */
+  readonly callers: FastifyInstance
+  readonly hasConsole: boolean
+  /** The prefix of the app's routes, if they are registered in the user's own server. */
+  readonly pluginPrefix?: string
+  readonly headersTimeoutMs?: number
+}
+
 /** Starts the HTTP server for operators. Throws 'option-invalid' or 'listen-failed'. */
 export async function openOperatorPort(
   edge: Edge,
   { port, host = '127.0.0.1', token, exclusive = false }: OperationsOptions,
-  { headersTimeoutMs = requestMsMax, ...admin }: Pick<AdminOptions, 'pluginPrefix' | 'callers'> & { readonly headersTimeoutMs?: number },
+  { headersTimeoutMs = requestMsMax, callers, hasConsole, ...admin }: OperatorPortContext,
 ): Promise<OperatorPort> {
   const timeoutMs = Math.min(headersTimeoutMs, requestMsMax)
   const server = createFastify({
@@ -65,7 +75,8 @@ export async function openOperatorPort(
   server.setErrorHandler(handleAllErrors)
   refuseUnknownRoutes(server)
   registerOperatorRoutes(server, edge, exclusive ? 'only apart' : 'apart too')
-  server.register(adminRoutes, { ...admin, link: edge.link, token, prefix: '/admin' })
+  server.register(adminRoutes, { ...admin, callers: callers.server, link: edge.link, token, prefix: '/admin' })
+  if (hasConsole) server.register(consoleRoutes, { edge, callers, token })
   try {
     await server.ready()
     await listen(server, { host, port, text: 'Serving the operations routes at' })

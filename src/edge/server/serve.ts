@@ -25,6 +25,7 @@ import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { onListening } from './address.ts'
 import { clientErrorHandler } from './client-error.ts'
 import { Connections } from './connections.ts'
+import { checkConsoleOptions, type ConsoleOptions, registerConsoleBesideCallers } from '../console/options.ts'
 import type { Edge } from '../edge.ts'
 import { listen } from './listen.ts'
 import { withoutSchemas } from './schemaless-fastify-options.ts'
@@ -41,10 +42,15 @@ export interface CreateServerOptions extends ServerOptions {
   readonly logger?: FastifyBaseLogger | undefined
   /** Called before the server listens, to register additional routes or hooks, such as operator routes or authentication hooks. */
   readonly register?: ((fastify: FastifyInstance, link: Link) => void) | undefined
+  /**
+   * The console is at /console/ on the operations port. Without that port, or if this option is true or an object, it
+   * is on the clients' port. False turns the console off.
+   */
+  readonly console?: boolean | ConsoleOptions | undefined
 }
 
 export interface ServeOptions extends CreateServerOptions {
-  /** Serves /livez, /readyz, /metrics, /openapi.json and /admin on a separate port for operators. Default: no separate port. */
+  /** Serves /livez, /readyz, /metrics, /openapi.json, /console/ and /admin on a separate port for operators. Default: no separate port. */
   readonly operations?: OperationsOptions | undefined
 }
 
@@ -76,7 +82,7 @@ const hooksMsMax = 5_000
 
 /** Creates a Fastify instance with the app's routes. The instance is not listening yet, and it neither starts nor stops the app. */
 export function createServer(app: App, options: CreateServerOptions = {}): FastifyInstance {
-  const { fastify, served } = build(app, options, false)
+  const { fastify, served } = build(app, options)
   onListening(fastify.server, (url) => served.listens(url))
   fastify.addHook('onClose', () => served.release())
   return fastify
@@ -84,11 +90,13 @@ export function createServer(app: App, options: CreateServerOptions = {}): Fasti
 
 function build(
   app: Servable,
-  { logger, register, ...serverOptions }: CreateServerOptions,
-  callersOnly: boolean,
+  { logger, register, console, ...serverOptions }: CreateServerOptions,
+  operations?: OperationsOptions,
   hasSchemas = true,
 ): BuiltServer {
   const options = resolveServerOptions(serverOptions, process.env)
+  checkConsoleOptions(console)
+  const callersOnly = operations?.exclusive === true
   const bulkSockets = new WeakSet<Socket>()
   const fastify = createFastify({
     http: {
@@ -127,7 +135,9 @@ function build(
   }
   const edge = deferred<Edge>()
   fastify.register(async (scope) => {
-    edge.resolve(registerRoutes(scope, { served, limits: options, bulkSockets, index: true, callersOnly, notFound: false }))
+    const registered = registerRoutes(scope, { served, limits: options, bulkSockets, index: true, callersOnly, notFound: false })
+    registerConsoleBesideCallers(scope, registered, console, operations)
+    edge.resolve(registered)
   })
   return { served, connections, fastify, options, edge: edge.promise }
 }
@@ -151,7 +161,7 @@ export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Pr
 
 async function open(app: Servable, { operations, ...serverOptions }: ServeOptions, hasFastPath: boolean): Promise<RunningServer> {
   if (operations !== undefined) checkOperationsOptions(operations)
-  const built = build(app, serverOptions, operations?.exclusive === true, !hasFastPath)
+  const built = build(app, serverOptions, operations, !hasFastPath)
   const { fastify, served, options } = built
   let operatorPort: OperatorPort | undefined
   try {
@@ -161,7 +171,8 @@ async function open(app: Servable, { operations, ...serverOptions }: ServeOption
     if (operations !== undefined)
       operatorPort = await openOperatorPort(await built.edge, operations, {
         headersTimeoutMs: options.headersTimeoutMs,
-        callers: fastify.server,
+        callers: fastify,
+        hasConsole: serverOptions.console !== false,
       })
     onListening(fastify.server, (url) => (operatorPort === undefined ? served.listens(url) : served.listens(url, operatorPort.url, true)))
     const url = await listen(fastify, { host: options.host, port: options.port, text: 'Listening on' })

@@ -24,6 +24,7 @@ import {
   type DeadLetter,
   type Entry,
   type BlockedCleanup,
+  type HistoryStore,
   type Home,
   type HomeCounts,
   type HomeOptions,
@@ -52,6 +53,7 @@ import { CommitChanges, type WriteRotation } from './commit-statement-collector.
 import { OutcomeExpiry } from './expiry.ts'
 import { type FencedWriter, runLongRead } from './fenced-writer.ts'
 import { followUpReads } from './follow-ups.ts'
+import { historyReads } from './history.ts'
 import { writePages } from './saved-id-fingerprints.ts'
 import { lockTableForWrite } from './outcome-statements.ts'
 import { type RunQuery, outcomesOf, PostgresOutcomes } from './outcomes.ts'
@@ -82,6 +84,7 @@ export class PostgresHome implements Home {
   readonly interrupted: boolean
   readonly lastAttempted: Entry | null
   readonly followUps: FollowUpStore
+  readonly history: HistoryStore
   readonly #participant: PostgresParticipant
   readonly #names: ReadonlySet<string>
   readonly #statementTimeoutMs: number
@@ -107,6 +110,7 @@ export class PostgresHome implements Home {
         return this.#write(build, rowWaitMs).catch((error: unknown) => Promise.reject(lockAsBusy(error)))
       },
     }
+    this.history = historyReads(this.#runQuery, () => writer.row.rotation)
     this.#participant = participant
     this.#names = new Set(databases.map(({ name }) => name))
     this.#statementTimeoutMs = statementTimeoutMs

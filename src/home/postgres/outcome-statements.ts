@@ -15,7 +15,7 @@ import type { StoredOutcome } from '../contract.ts'
 import { fingerprintEnd } from '../fingerprint-index.ts'
 import { query, selectByIds, list, listOf, uncachedQuery, write } from './statements.ts'
 
-const tableName = (table: number): string => `headrace.${outcomeTables[table]}`
+export const tableName = (table: number): string => `headrace.${outcomeTables[table]}`
 const columns = 'id, status, digest, body, position, at'
 
 /**

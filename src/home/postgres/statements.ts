@@ -246,7 +246,7 @@ export const deleteCommands = (positions: readonly number[]): PipelineStatement 
 
 // Statements for blocked keys.
 
-const keyText = (key: string): string => JSON.stringify(key)
+export const keyText = (key: string): string => JSON.stringify(key)
 
 /**
  * Blocks keys, or updates their retry time. Returns `added` for each key, which is true if the key was not blocked

@@ -6,7 +6,7 @@ import { postgres } from '../../databases/postgres/database.ts'
 import { homeTablePrivilegesV1 } from '../../databases/postgres/system-tables/home-tables.ts'
 import { tablePrivileges } from '../../databases/sql/system-tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { commitOf, deadLetterOf, entryOf, fill } from '../test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf, fill, positionsOf } from '../test-support/harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { type DatabaseStore, opened, store } from './test-support/homes.ts'
 
@@ -55,6 +55,18 @@ describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, (
     expect(await at.sql('select from headrace.headrace_outcome_2')).toEqual([])
     await home.redrive([1, 4])
     expect(await known()).toBe('567')
+  })
+
+  it('has its outcomes searched after the new ones, table by table', async () => {
+    const home = await opened((await ofVersion1()).open())
+    await fill(home, 7, 1)
+    const pages: number[][] = []
+    for (let before: string | null | undefined; before !== null; ) {
+      const { found, older } = await home.history.outcomes({ limit: 10, before })
+      pages.push(positionsOf(found))
+      before = older
+    }
+    expect(pages).toEqual([[7], [6, 5, 4], [3, 2, 1]])
   })
 
   it('can be taken over by older nodes after the migration, until a newer node has owned it', async () => {

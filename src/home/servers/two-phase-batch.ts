@@ -26,10 +26,12 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { isRetryable } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
+import { offerAttention } from '../../std/attention-sources.ts'
 import type { Coordinator } from '../../transaction/coordinator-contract.ts'
-import { createCoordinator } from '../../transaction/coordinator/coordinator.ts'
+import { openCoordinator } from '../../transaction/coordinator/coordinator.ts'
 import type { CommitReceipt, GlobalTransaction } from '../../transaction/global-transaction-contract.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch, DecidingHome, Home, HomeOptions } from '../contract.ts'
+import { unfinishedBatchSource } from './inspect.ts'
 import {
   unavailableRetryMs,
   BatchFailures,
@@ -111,19 +113,22 @@ export async function takeOverServers(
 ): Promise<{ readonly coordinator: Coordinator; readonly epoch: PartitionEpoch }> {
   let coordinator: Coordinator | null = null
   try {
-    coordinator = await createCoordinator({
-      deployment: deploymentOf(home.identity),
-      databases: servers,
-      logs: [home.decisions],
-      home: home.decisions.name,
-      epoch: home.epoch,
-      // Only the current owner can commit a decision to home, so a coordinator with an older epoch can never commit again.
-      isRetired: ({ epoch }) => epoch !== null && epoch < home.epoch,
-      transactionsMax: 1 + extraConnections,
-      timeoutMs: batchTimeoutMs,
-      statementTimeoutMs: options.statementTimeoutMs,
-      phase2WaitMs,
-    })
+    coordinator = await openCoordinator(
+      {
+        deployment: deploymentOf(home.identity),
+        databases: servers,
+        logs: [home.decisions],
+        home: home.decisions.name,
+        epoch: home.epoch,
+        // Only the current owner can commit a decision to home, so a coordinator with an older epoch can never commit again.
+        isRetired: ({ epoch }) => epoch !== null && epoch < home.epoch,
+        transactionsMax: 1 + extraConnections,
+        timeoutMs: batchTimeoutMs,
+        statementTimeoutMs: options.statementTimeoutMs,
+        phase2WaitMs,
+      },
+      { isOfApp: true },
+    )
     return { coordinator, epoch: await takeOver(coordinator, home, options) }
   } catch (error) {
     // The timeout prevents waiting for an unresponsive database.
@@ -152,6 +157,7 @@ function addTwoPhaseCommit(
    * it has been pending.
    */
   const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number }>()
+  offerAttention(lifetime, () => [unfinishedBatchSource(unfinished)])
   let probes = 0
   // To test whether a database server is available, a probe opens a transaction branch, as a batch does. The readers' connections
   // would prove nothing, because they are separate and can work without a primary server.

@@ -11,6 +11,7 @@ import type {
   DecidingBatch,
   DecidingHome,
   Entry,
+  HistoryStore,
   HomeCounts,
   HomeSpace,
   KnownId,
@@ -23,6 +24,7 @@ import { zeroIfClosed } from '../batch-failures.ts'
 import type { FollowUpChanges, FollowUpStore } from '../follow-up-contract.ts'
 import { Commits, type HomeFiles } from './commit-runner.ts'
 import type { FileMarker } from './last-batch-marker.ts'
+import { historyReads } from './records/history.ts'
 import type { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 
@@ -43,6 +45,7 @@ export class SqliteHome implements DecidingHome {
   readonly epoch: number
   readonly decisions: DecisionLog
   readonly followUps: FollowUpStore
+  readonly history: HistoryStore
   readonly space: () => HomeSpace | null
   readonly #commits: Commits
   readonly #records: Records
@@ -59,6 +62,7 @@ export class SqliteHome implements DecidingHome {
     this.epoch = epoch
     this.decisions = this.#decisionLog(records, logName)
     this.followUps = this.#followUpStore(records)
+    this.history = historyReads(file, records, (action) => this.#commits.read(action))
     this.space = () => spaceOf(file)
     this.#commits = new Commits(state)
     this.#records = records

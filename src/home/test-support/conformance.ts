@@ -22,6 +22,7 @@ import {
 } from './harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { followUpConformance } from './follow-up-conformance.ts'
+import { historyConformance } from './history-conformance.ts'
 import { homeModel } from './model.ts'
 import { outcomeConformance } from './outcome-conformance.ts'
 
@@ -442,5 +443,6 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
 
   outcomeConformance({ describe }, engine, onStore)
   followUpConformance({ describe }, engine, onStore)
+  historyConformance({ describe }, engine, onStore)
   homeModel({ describe }, engine, onStore)
 }

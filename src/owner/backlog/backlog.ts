@@ -110,10 +110,15 @@ export class Backlog {
   has(id: string): boolean {
     // First look the id up among the waiting callers, which are indexed by id. Scan the commands in memory only if the id is not
     // found there.
-    if (this.isAwaited(id)) return true
+    return this.isAwaited(id) || this.entriesInMemory((entry) => entry.id === id).length > 0
+  }
+
+  /** Returns the unfinished commands in memory that home does not store, and that pass the test. */
+  entriesInMemory(test: (entry: Entry) => boolean): Entry[] {
+    const found: Entry[] = []
     for (const commands of this.commandLists)
-      for (const { entry, stage, inHome } of commands) if (entry.id === id && !inHome && stage !== 'over') return true
-    return false
+      for (const { entry, stage, inHome } of commands) if (!inHome && stage !== 'over' && test(entry)) found.push(entry)
+    return found
   }
 
   /**
@@ -134,6 +139,11 @@ export class Backlog {
     return this.#hasUnread || this.#blockedKeys.hasDueKeys
   }
 
+  /** The number of keys that a dead letter blocks. */
+  get heldKeyCount(): number {
+    return this.#blockedKeys.heldCount
+  }
+
   isBlocked(key: string): boolean {
     return this.#blockedKeys.has(key)
   }
@@ -144,6 +154,11 @@ export class Backlog {
    */
   keyRefusal(key: string, queued: number): HeadraceError | null {
     return this.#blockedKeys.refusal(key, queued)
+  }
+
+  /** Returns the time of a blocked key's next attempt. Returns null if a dead letter blocks the key, and undefined if the key is free. */
+  retryAtOf(key: string): number | null | undefined {
+    return this.#blockedKeys.retryAtOf(key)
   }
 
   keyStateOf(key: string): KeyState {

@@ -64,6 +64,7 @@ export type KeyState = 'held' | 'pausing' | 'due' | 'free'
 export class BlockedKeys {
   readonly #blocks = new Map<string, Block>()
   readonly #due = new Set<string>()
+  readonly #held = new Set<string>()
   readonly #limits: Pick<Limits, 'keyParkedMax' | 'retryMaxMs'>
   readonly #onDue: () => void
   readonly #lifetime = new Lifetime()
@@ -89,8 +90,17 @@ export class BlockedKeys {
     return this.#due.size > 0
   }
 
+  /** The number of keys that a dead letter blocks. */
+  get heldCount(): number {
+    return this.#held.size
+  }
+
   has(key: string): boolean {
     return this.#blocks.has(key)
+  }
+
+  retryAtOf(key: string): number | null | undefined {
+    return this.#blocks.get(key)?.retryAt
   }
 
   stateOf(key: string): KeyState {
@@ -125,7 +135,8 @@ export class BlockedKeys {
     block.cancel?.()
     block.cancel = null
     this.#due.delete(key)
-    if (retryAt === null) return
+    if (retryAt === null) return void this.#held.add(key)
+    this.#held.delete(key)
     // The wall clock can jump, so cap the time until the retry at the configured maximum retry delay.
     const ms = Math.min(retryAt - Date.now(), this.#limits.retryMaxMs)
     if (ms <= 0) return this.#markDue(key)
@@ -208,6 +219,7 @@ export class BlockedKeys {
   free(key: string): void {
     this.#blocks.get(key)?.cancel?.()
     this.#blocks.delete(key)
+    this.#held.delete(key)
     this.#due.delete(key)
   }
 

@@ -26,6 +26,7 @@ import { Semaphore } from '../../std/async/semaphore.ts'
 import type { IdStatus } from './id-status.ts'
 import type { Loop } from '../batch-loop.ts'
 import type { FollowUps } from '../follow-ups/follow-ups.ts'
+import type { HistoryRecorder } from '../history/recorder.ts'
 import type { Backlog } from './backlog.ts'
 
 /**
@@ -47,6 +48,7 @@ export class Redrives {
   readonly #home: Pick<Home, 'deadLetterBytes'>
   readonly #loop: Pick<Loop, 'betweenBatches'>
   readonly #followUps: Pick<FollowUps, 'rescheduled'>
+  readonly #recorder: Pick<HistoryRecorder, 'recordRedrive'>
   readonly #mutex = new Semaphore(1)
   /**
    * The keys whose parked commands became ready to be applied through a redrive, and were still waiting at the last
@@ -62,7 +64,9 @@ export class Redrives {
     home: Pick<Home, 'deadLetterBytes'>,
     loop: Pick<Loop, 'betweenBatches'>,
     followUps: Pick<FollowUps, 'rescheduled'>,
+    recorder: Pick<HistoryRecorder, 'recordRedrive'>,
   ) {
+    this.#recorder = recorder
     this.#followUps = followUps
     this.#loop = loop
     this.#home = home
@@ -131,7 +135,10 @@ export class Redrives {
       this.#backlog.admission.deadLettersRemoved(redriven.length)
       for (const { position, key, known, blocked, rescheduled } of redriven) {
         if (rescheduled !== undefined) this.#followUps.rescheduled(rescheduled)
-        else if (known === undefined) this.#backlog.deadLetterRedriven(key, bytes.get(position) ?? 0)
+        else if (known === undefined) {
+          this.#backlog.deadLetterRedriven(key, bytes.get(position) ?? 0)
+          this.#recorder.recordRedrive(position)
+        }
         if (blocked) this.#backlog.unblockKey(key)
       }
       return redriven

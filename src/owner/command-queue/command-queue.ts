@@ -14,6 +14,7 @@ import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
 import type { StorageFault } from '../../link/health-contract.ts'
 import { commandTopic } from '../../command-log/contract.ts'
 import type { QueueEngine, QueueMessage, QueueTopic } from '../../queue/contract.ts'
+import { offerDeadMessages } from '../../queue/inspect.ts'
 import { checkQueueLimits } from '../../queue/options.ts'
 import { type Published, TopicProducer } from '../../queue/producer/producer.ts'
 import { pollMs, SustainedFailure } from '../../std/async/health-probe.ts'
@@ -99,6 +100,7 @@ export class CommandQueue {
       messagesMax: definition.options.waitingCommandsMax,
     })
     const queue = new CommandQueue(topic, dependencies)
+    offerDeadMessages(queue.#lifetime, engine, () => [topic])
     await queue.#pollDepth()
     return queue
   }

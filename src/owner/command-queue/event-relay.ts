@@ -7,6 +7,7 @@ import type { QueuedEvent } from '../../home/contract.ts'
 import { isLog, type LogEngine } from '../../command-log/contract.ts'
 import { type GroupCounts, type QueueEngine, type QueueTopic, defaultGroup } from '../../queue/contract.ts'
 import { DepthPoller } from '../../queue/depth-poller.ts'
+import { offerDeadMessages } from '../../queue/inspect.ts'
 import { topicLimitTable } from '../../queue/options.ts'
 import { type OpenTopic, RelayAppender, type RelaySender } from '../../queue/outbox/relay-publisher.ts'
 import { type BlockedTopic, Relay } from '../../queue/outbox/relay.ts'
@@ -119,6 +120,7 @@ export class EventRelay {
       this.#declaring.set(name, declaring)
       declaring.catch(() => this.#declaring.delete(name))
     }
+    offerDeadMessages(this.#lifetime, engine, () => [...this.#topics.values()])
     // Report the depths of these topics in this process's metrics. Their consumers may run in processes that are not scraped, or
     // may not run at all.
     this.#lifetime.onClose(

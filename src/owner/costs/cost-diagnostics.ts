@@ -28,7 +28,7 @@ export interface Advice {
 }
 
 const guide = 'docs/start/commands.md#tables'
-const moveOutRemedy = 'Call outside services before you submit the command, or emit an event and call them from its consumer.'
+const moveOutRemedy = 'Call outside services in the `perform` of a follow-up, or before you submit the command.'
 
 /** Returns the findings about the most expensive commands, or an empty list if no command has run recently. */
 export function costFindings(recent: RecentCosts, definitions: ReadonlyMap<string, AnyCommand>): Finding[] {
@@ -66,7 +66,7 @@ function adviceFor({ attempts, ms, outsideMs, roundTrips, fallbacks }: CommandCo
   return [
     {
       explanation: runsAloneText,
-      remedy: `Declare \`tables\` instead of \`databases\`, so that ${gain} (${guide}). Do not call outside services in a handler.`,
+      remedy: `Declare \`tables\` instead of \`databases\`, so that ${gain} (${guide}). ${moveOutRemedy}`,
     },
   ]
 }

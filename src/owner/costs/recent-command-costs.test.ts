@@ -90,9 +90,9 @@ describe('the doctor', () => {
 
   test.each<[string, Partial<CommandCost>, RegExp]>([
     ['sql', { roundTrips: 3_000 }, /^Declare `tables`.*round trips \(docs\/start\/commands.md#tables\)/],
-    ['sql', {}, /^Declare `tables`.*statements/],
-    ['bare', {}, /Call outside services before/],
-    ['table', { outsideMs: 40_000 }, /^Call outside services before/],
+    ['sql', {}, /^Declare `tables`.*statements.*`perform`/],
+    ['bare', {}, /Call outside services in the `perform`/],
+    ['table', { outsideMs: 40_000 }, /^Call outside services in the `perform`/],
     ['table', fellBack('side-effects', 'has triggers'), /triggersSet/],
     ['table', fellBack('side-effects', 'may have triggers, which an account without the TRIGGER privilege cannot see'), /^Grant/],
     ['table', fellBack('own-write'), /^Make all reads before/],

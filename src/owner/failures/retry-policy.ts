@@ -146,6 +146,8 @@ export interface RetryDecision {
   readonly deadLetter: DeadLetter | null
   /** The error that causes the retry. Undefined if the command has not failed, or has become a dead letter. */
   readonly failure?: Pick<DeadLetter, 'code' | 'message'>
+  /** The thrown value. Undefined if the command has not failed. */
+  readonly error?: unknown
 }
 
 export function decideRetry(command: Command, error: unknown, limits: Pick<Limits, 'retryBaseMs' | 'retryMaxMs'>): RetryDecision {
@@ -156,7 +158,7 @@ export function decideRetry(command: Command, error: unknown, limits: Pick<Limit
   const entry = { ...command.entry, attempts }
   if (!isPermanent && attempts <= (definition?.options.retries ?? retriesDefault) && entry.kills < killsMax) {
     const retryAt = Math.ceil(Date.now() + backoffMs(attempts - 1, limits.retryBaseMs, limits.retryMaxMs))
-    return { command, entry, blocks: true, retryAt, outcome: null, deadLetter: null, failure: failureOf(error) }
+    return { command, entry, blocks: true, retryAt, outcome: null, deadLetter: null, failure: failureOf(error), error }
   }
   return toDeadLetter(command, entry, error)
 }
@@ -171,7 +173,7 @@ export function toDeadLetter(command: Command, entry: Entry, error: unknown, may
   const blocks = mayBlock && command.definition?.options.onDeadLetter === 'block'
   const { suspect: _, ...fields } = entry
   const deadLetter = { ...fields, code, message, diedAt: Date.now(), blocks }
-  return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), deadLetter }
+  return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), deadLetter, error }
 }
 
 /**

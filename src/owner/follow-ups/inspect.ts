@@ -1,16 +1,33 @@
 /** What an operator may see of the follow-ups and schedules, and do with them. */
 import type { Home } from '../../home/contract.ts'
-import type { FollowUpFilter, StoredFollowUp } from '../../home/follow-up-contract.ts'
-import type { FollowUpList, FollowUpMetrics, FollowUpRef, FollowUpView } from '../../link/follow-up-contract.ts'
+import { type FollowUpFilter, listedBytesMax, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import {
+  type Agenda,
+  type AgendaFilter,
+  agendaFromMax,
+  type FollowUpList,
+  type FollowUpMetrics,
+  type FollowUpRef,
+  type FollowUpView,
+} from '../../link/follow-up-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { checkInteger } from '../../std/options/bounds.ts'
 import { isName } from '../../app/command.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import type { Loop } from '../batch-loop.ts'
+import { yieldToLoop } from '../history/summaries.ts'
+import type { FailingPerform } from './failing-performs.ts'
 import type { FollowUps } from './follow-ups.ts'
 import { isFollowUpName } from './send.ts'
 
 const listLimitMax = 10_000
+const dayMs = 86_400_000
+const scheduleTimesMax = 288
+/** The times of a schedule are computed in slices of this many milliseconds, because time zones make them slow to compute. */
+const sliceMs = 1
+/** The search for a command's follow-ups reads at most this many pages of this many rows. */
+const sentPagesMax = 10
+const sentPageRows = 250
 const noChanges = { deleteNumbers: [], deleteNames: [], insert: [] }
 
 export interface InspectionDependencies {
@@ -41,6 +58,65 @@ export class FollowUpInspection {
       schedules: followUps.schedules.list(followUps.now()),
       isPerformPaused: followUps.performs.isPaused,
     }
+  }
+
+  /** Throws 'option-invalid'. */
+  async agenda({ from, limit }: AgendaFilter): Promise<Agenda> {
+    const { followUps, home } = this.#dependencies
+    checkInteger('from', from ?? 0, 0, agendaFromMax)
+    checkInteger('limit', limit, 1, listLimitMax)
+    const byTime = (a: StoredFollowUp, b: StoredFollowUp): number => (a.due as number) - (b.due as number) || a.number - b.number
+    const page = { after: { due: from ?? 0, number: 0 }, until: Number.MAX_SAFE_INTEGER, limit: limit + 1, bytesMax: listedBytesMax }
+    let rows: StoredFollowUp[] = []
+    // The merged lanes are complete only up to the first place at which the page of a lane has ended early.
+    let end: StoredFollowUp | undefined
+    for (const lane of [...followUps.loaded.lanes.keys()]) {
+      const due = await home.followUps.due({ ...page, lane })
+      const last = due.rows.at(-1)
+      if (due.isFull && last !== undefined && (end === undefined || byTime(last, end) < 0)) end = last
+      rows = [...rows, ...due.rows].sort(byTime).filter((row, index) => index <= limit && byTime(row, end ?? row) <= 0)
+      await yieldToLoop()
+    }
+    const now = followUps.now()
+    const schedules: Agenda['schedules'][number][] = []
+    for (const schedule of followUps.schedules.list(now))
+      schedules.push({ ...schedule, times: await this.#dayOf(schedule.name, from ?? now) })
+    return {
+      followUps: rows.slice(0, limit).map((row) => this.#viewOf(row)),
+      more: rows.length > limit || end !== undefined,
+      total: home.followUps.count(),
+      schedules,
+      isPerformPaused: followUps.performs.isPaused,
+    }
+  }
+
+  async #dayOf(schedule: string, from: number): Promise<number[]> {
+    const times: number[] = []
+    let sliceEndsAt = 0
+    for (const time of this.#dependencies.followUps.schedules.timesOf(schedule, from, from + dayMs)) {
+      if (times.push(time) === scheduleTimesMax) break
+      if (performance.now() < sliceEndsAt) continue
+      await yieldToLoop()
+      sliceEndsAt = performance.now() + sliceMs
+    }
+    return times
+  }
+
+  /**
+   * Returns the stored follow-ups that the command at this position has sent, and that have not become commands yet.
+   * Their numbers come from the sequence of positions, so they are among the first rows after that position.
+   */
+  async sentBy(position: number, limit: number): Promise<FollowUpView[]> {
+    const { home } = this.#dependencies
+    const found: StoredFollowUp[] = []
+    let after: number | undefined = position
+    for (let pages = 0; after !== undefined && pages < sentPagesMax && found.length < limit; pages++) {
+      const rows: StoredFollowUp[] = await home.followUps.list({ after, limit: sentPageRows })
+      found.push(...rows.filter(({ cause, due }) => due !== null && cause.schedule === undefined && cause.position === position))
+      after = rows.at(-1)?.number
+      await yieldToLoop()
+    }
+    return found.slice(0, limit).map((row) => this.#viewOf(row))
   }
 
   /** Throws 'follow-up-unknown'. */
@@ -92,6 +168,11 @@ export class FollowUpInspection {
     let count = 0
     for (const queue of followUps.loaded.queues) count += await queue.countUnread(home.followUps, followUps.now())
     this.#unreadDue = count
+  }
+
+  get failingPerforms(): FailingPerform[] {
+    const { followUps } = this.#dependencies
+    return followUps.loaded.failingPerforms.list(followUps.now())
   }
 
   get metrics(): FollowUpMetrics {

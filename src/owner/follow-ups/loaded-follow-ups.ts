@@ -10,6 +10,7 @@
  */
 import { applyLane, type FollowUpFailure, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import { type DueFollowUp, type DueQueue, Lane } from './due-queue.ts'
+import { FailingPerforms } from './failing-performs.ts'
 
 export type Stage = 'queued' | 'changing' | 'performing' | 'backlog' | 'accepted'
 
@@ -29,6 +30,7 @@ export class LoadedFollowUps {
   readonly lanes = new Map<string, Lane>()
   readonly changing = new Map<number, Replacement>()
   readonly queues: DueQueue[] = []
+  readonly failingPerforms = new FailingPerforms()
   readonly #byNumber = new Map<number, Loaded>()
   readonly #numberByName = new Map<string, number>()
 
@@ -54,6 +56,7 @@ export class LoadedFollowUps {
 
   /** Has the next commit store the failure, with which the follow-up then becomes a dead letter. */
   fail(row: StoredFollowUp, failure: FollowUpFailure): void {
+    this.failingPerforms.recordDeadLetter(row)
     this.replace({ row: { ...row, lane: applyLane, due: 0, failure }, checked: null, isRenumbered: true })
   }
 

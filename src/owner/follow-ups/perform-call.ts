@@ -11,6 +11,7 @@ import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import { validateInputAndCaller } from '../admission/validate.ts'
+import { originOf } from '../failures/error-origin.ts'
 import { failureOf } from '../failures/retry-policy.ts'
 
 /**
@@ -64,7 +65,8 @@ export async function callPerform(
   try {
     result = await traced.run()
   } catch (error) {
-    return { failure: failureOf(controller.signal.aborted ? controller.signal.reason : performError(error)) }
+    if (controller.signal.aborted) return { failure: failureOf(controller.signal.reason) }
+    return { failure: failureOf(performError(error)), origin: originOf(error) }
   }
   try {
     return { result: resultText(command, result, options.resultBytesMax) }

@@ -45,6 +45,17 @@ export interface PerformsDependencies {
   readonly onEnd: () => void
 }
 
+/** A call of `perform` that has returned or failed. */
+export interface EndedCall {
+  readonly command: string
+  readonly tenant: string
+  readonly id: string
+  readonly attempt: number
+  readonly ms: number
+  readonly failure: FollowUpFailure | null
+  readonly origin?: string | null | undefined
+}
+
 interface CommandCalls {
   readonly limits: PerformLimits
   running: number
@@ -53,6 +64,7 @@ interface CommandCalls {
 export class Performs {
   /** True while no call may start, because home is a copy. */
   isPaused = false
+  onCallEnded: (call: EndedCall) => void = () => {}
   readonly #dependencies: PerformsDependencies
   readonly #commands = new Map<string, CommandCalls>()
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
@@ -151,8 +163,10 @@ export class Performs {
     const { failure = null } = end
     const ms = performance.now() - startedAt
     publish('headrace:perform', () => ({ app: definition.name, command, id, attempt, ms, failure }))
+    this.onCallEnded({ command, tenant, id, attempt, ms, failure, origin: end.failure && end.origin })
     if (end.failure !== undefined) this.#failed(item, end.failure, state.limits, ms, 0)
     else {
+      loaded.failingPerforms.recordSuccess(item.row)
       const row = { ...item.row, lane: applyLane, due: 0, performed: end.result, progress: undefined }
       loaded.replace({ row, checked: item.checked, isRenumbered: true })
     }
@@ -167,6 +181,7 @@ export class Performs {
     const isSuspect = before.isSuspect === true || failure.code === 'perform-died'
     const progress = { retriedMs: before.retriedMs + Math.floor(ms) + pauseMs, attempts, starts, lastFailure: failure, isSuspect }
     const isExhausted = Number.isFinite(limits.attempts) ? attempts >= limits.attempts : before.retriedMs >= retryingMsMax
+    loaded.failingPerforms.recordFailure(row, failure, now())
     if (isExhausted || failure.code === 'result-invalid') return loaded.fail({ ...row, progress }, failure)
     const due = Math.max(1, now() + pauseMs)
     loaded.replace({ row: { ...row, due, progress }, checked, isRenumbered: false })

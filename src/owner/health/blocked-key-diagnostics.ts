@@ -71,14 +71,14 @@ export function deadLetterFindings(deadLetters: ProbeResult<DeadLetterSummary>):
   const { dead, deadEvents, oldest } = deadLetters.answer
   const [largestGroup] = groupsOf(oldest, (deadLetter) => `${deadLetter.code} ${patternOf(deadLetter.key, deadLetter)}`)
   const sampleText = oldest.length < dead ? ` of the oldest ${oldest.length}` : ''
-  const commonest =
-    largestGroup === undefined ? '' : ` ${largestGroup.length}${sampleText} with ${describeCause(commonCause(largestGroup))}`
+  const groupCount = largestGroup?.length === dead ? '' : `. ${largestGroup?.length}${sampleText}`
+  const commonest = largestGroup === undefined ? '.' : `${groupCount} with ${describeCommonCause(largestGroup)}`
   const remedy = 'List them: headrace dlq ls. Remove the cause, then redrive or drop them.'
   const events = `${pluralize(deadEvents, 'dead event')}.`
   return [
     dead === 0
       ? finding('dead-letters', 'ok', 'None.')
-      : finding('dead-letters', 'error', `${pluralize(dead, 'dead letter')}.${commonest}`, remedy, { count: dead }),
+      : finding('dead-letters', 'error', `${pluralize(dead, 'dead letter')}${commonest}`, remedy, { count: dead }),
     ...(deadEvents === 0 ? [] : [finding('dead-events', 'error', events, 'See why: headrace dlq ls --events', { count: deadEvents })]),
   ]
 }
@@ -165,12 +165,9 @@ function patternOf(key: string, { id, message }: BlockCause): string {
   return errorPattern({ id, key, message: wholeWords }).slice(0, patternMax)
 }
 
-/**
- * Returns the first of several dead letters with similar errors, to represent their common cause. If their error
- * messages differ, the result has a generalized pattern as its message.
- */
-function commonCause([first, ...others]: readonly [DeadLetterInfo, ...DeadLetterInfo[]]): BlockCause {
-  return others.every(({ message }) => message === first.message) ? first : { ...first, message: patternOf(first.key, first) }
+/** Quotes the first of several dead letters with similar errors. */
+function describeCommonCause([first, ...others]: readonly [DeadLetterInfo, ...DeadLetterInfo[]]): string {
+  return `${others.every(({ message }) => message === first.message) ? '' : 'errors like '}${describeCause(first)}`
 }
 
 function redriveAllCommand(key: string, cause: BlockCause): string {

@@ -3,6 +3,7 @@ import { z } from 'zod'
 import { afterTest, Gates } from '../../../test/support/apps.ts'
 import { accept, command, defineApp, followUp } from '../../index.ts'
 import { createTestApp } from '../../testing/test-app.ts'
+import { hour, minute, ScriptApp } from '../follow-ups/test-support/script-app.ts'
 import { followUpProblems } from './follow-up-diagnostics.ts'
 
 test('the doctor and the metrics report late follow-ups, and the command that is at its concurrency limit', async () => {
@@ -31,5 +32,25 @@ test('the doctor and the metrics report late follow-ups, and the command that is
 test('a pause of perform is reported instead of the delay that it causes', () => {
   const metrics = { stored: 5, due: 5, lateMs: 900_000, performing: [], isPerformPaused: true }
 
-  expect(followUpProblems(metrics, new Map()).map(({ check }) => check)).toEqual(['perform-paused'])
+  expect(followUpProblems(metrics, [], new Map()).map(({ check }) => check)).toEqual(['perform-paused'])
+})
+
+test.each(['a call succeeds', 'the last follow-up is a dead letter'])('the doctor warns about a failing perform until %s', async (end) => {
+  const script = await ScriptApp.start('sqlite', { performOptions: { attempts: 5, retryBaseMs: minute, retryMaxMs: minute } })
+  const warning = async () => (await script.app.link.operations.troubles?.())?.find(({ check }) => check === 'perform')
+  let calls = 0
+  script.perform = () => Promise.reject(new Error(`call ${++calls} was refused`))
+  await script.submit({ tag: 'order', send: [{ tag: 'pay', to: 'performing' }] })
+  await script.clock.advance(0)
+  expect(await warning()).toBeUndefined()
+
+  while (calls < 3) await script.clock.advance(10_000)
+  expect(await warning()).toMatchObject({
+    level: 'warn',
+    found: expect.stringMatching(/^perform of 'performing' has been failing for \d.*3 calls.*call 3 was refused\.$/) as string,
+    remedy: expect.stringContaining('service') as string,
+  })
+  if (end === 'a call succeeds') script.perform = () => null
+  await script.clock.advance(hour)
+  expect(await warning()).toBeUndefined()
 })

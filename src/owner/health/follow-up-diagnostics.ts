@@ -1,18 +1,40 @@
-/** Detects follow-ups that do not run although they are due. */
+/** Detects follow-ups that do not run although they are due, and calls of `perform` that keep failing. */
 import type { AnyCommand } from '../../app/command.ts'
 import { performLimitsOf } from '../../app/perform.ts'
-import { type Finding, finding } from '../../link/doctor-report-contract.ts'
+import { asSentence, type Finding, finding, quotedCharactersMax } from '../../link/doctor-report-contract.ts'
 import type { FollowUpMetrics } from '../../link/follow-up-contract.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
+import type { FailingPerform } from '../follow-ups/failing-performs.ts'
 import type { DetectedProblem } from './problem-log.ts'
 
 /** A delay is reported from this many milliseconds. Shorter delays are normal when many follow-ups are due at once. */
 const lateMsMin = 60_000
+/** A command's `perform` is reported once this many consecutive calls have failed. */
+const failedCallsMin = 3
 
-export function followUpProblems(metrics: FollowUpMetrics, commands: ReadonlyMap<string, AnyCommand>): DetectedProblem[] {
+export function followUpProblems(
+  metrics: FollowUpMetrics,
+  performs: readonly FailingPerform[],
+  commands: ReadonlyMap<string, AnyCommand>,
+): DetectedProblem[] {
   // The pause makes follow-ups late, so only the pause is reported.
   if (metrics.isPerformPaused) return [{ check: 'perform-paused', explain: () => [pausedFinding(metrics)] }]
-  return metrics.lateMs < lateMsMin ? [] : [{ check: 'follow-ups', explain: () => [lateFinding(metrics, commands)] }]
+  const problems: DetectedProblem[] = []
+  const failing = performs.filter(({ calls }) => calls >= failedCallsMin)
+  if (failing.length > 0) problems.push({ check: 'perform', explain: () => failing.map(failingFinding) })
+  if (metrics.lateMs >= lateMsMin) problems.push({ check: 'follow-ups', explain: () => [lateFinding(metrics, commands)] })
+  return problems
+}
+
+function failingFinding({ command, calls, ms, lastFailure: { code, message } }: FailingPerform): Finding {
+  const lastError = message.slice(0, quotedCharactersMax)
+  return finding(
+    'perform',
+    'warn',
+    `perform of '${command}' has been failing for ${formatElapsed(ms)}. The last ${pluralize(calls, 'call')} failed, the latest with ${code}: ${asSentence(lastError)}`,
+    'Check the service that perform calls. Each follow-up is retried, and becomes a dead letter after its last attempt. To list them: headrace scheduled ls',
+    { command, calls, ms: Math.round(ms), code, lastError },
+  )
 }
 
 /** The finding is only a warning, because the pause is intended in a copy that is used for tests. */

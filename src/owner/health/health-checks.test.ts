@@ -21,7 +21,7 @@ async function found(happen: (stalls: Stalls, pass: (ms: number) => void) => voi
     tenants: new TenantCounts(),
     writeHealth: { unavailableServers: [] },
     capacity: { detect: () => [] },
-    followUps: { metrics: { lateMs: 0 } },
+    followUps: { metrics: { lateMs: 0 }, failingPerforms: [] },
   }
   return (await new HealthChecks(sources as unknown as HealthCheckSources).detect()[0]?.explain())?.[0]
 }

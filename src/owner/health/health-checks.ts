@@ -54,7 +54,7 @@ export interface HealthCheckSources {
   readonly capacity: Pick<CapacityMonitor, 'detect' | 'sustainableRateFinding'>
   readonly writeHealth: Pick<WriteHealth, 'diskFullError' | 'unavailableServers'>
   readonly relay: Pick<EventRelay, 'held'>
-  readonly followUps: Pick<FollowUpInspection, 'metrics'>
+  readonly followUps: Pick<FollowUpInspection, 'metrics' | 'failingPerforms'>
   readonly log?: Pick<CommandLog, 'problem'> | null
 }
 
@@ -128,7 +128,7 @@ export class HealthChecks {
     const recent = tenants.read(namedMax)
     if (recent.refused >= floodRefusalsMin) report('tenants', () => [tenantsFinding(recent)])
     const { capacity, followUps, commands } = this.#sources
-    return [...problems, ...capacity.detect(), ...followUpProblems(followUps.metrics, commands)]
+    return [...problems, ...capacity.detect(), ...followUpProblems(followUps.metrics, followUps.failingPerforms, commands)]
   }
 
   async #currentWorkFinding({ phase, phaseMs, ms, commands, failure }: CurrentWork): Promise<Finding> {

@@ -16,8 +16,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { nearestWord } from '../../std/text/nearest-word.ts'
 import { abortable } from '../abortable-wait.ts'
+import { RecentQueries } from './recent-queries.ts'
 
 export class Queries {
+  readonly recent = new RecentQueries(performance.now())
   readonly #app: string
   readonly #queries: ReadonlyMap<string, AnyQuery>
   readonly #limits: Limits
@@ -99,7 +101,9 @@ export class Queries {
       return result
     } finally {
       this.#running -= 1
-      publish('headrace:query', () => ({ app: this.#app, query: query.name, ms: performance.now() - startedAt, ok }))
+      const now = performance.now()
+      this.recent.record(query.name, now, now - startedAt, ok)
+      publish('headrace:query', () => ({ app: this.#app, query: query.name, ms: now - startedAt, ok }))
     }
   }
 

@@ -7,6 +7,7 @@
 import { checkSchemaOptions, type SchemaOptions } from '../../connections/postgres/queue-and-lock-schema.ts'
 import { isPostgresUrl, postgresSettings } from '../../connections/postgres/url.ts'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
+import { redactUrl } from '../../connections/url.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import {
   type Appended,
@@ -94,19 +95,24 @@ export function postgresQueue(options: PostgresQueueOptions): QueueEngine {
   checkInteger('timeoutMs', timeoutMs, 10, 600_000)
   checkInteger('connectionsMax', connectionsMax, 2, 1_000)
   const settings = postgresSettings('postgresQueue', url)
-  return new PostgresQueueEngine(new QueueClient({ settings, schemas: { headraceSchema, schema }, setUp, timeoutMs, connectionsMax }))
+  const client = new QueueClient({ settings, schemas: { headraceSchema, schema }, setUp, timeoutMs, connectionsMax })
+  // Leave the role out of the location, because programs often use the same queue with different roles.
+  const server = redactUrl(url, '').replace(/^[^/]*\/\/(?:[^/]*@)?/, '')
+  return new PostgresQueueEngine(client, `${server} ${headraceSchema ?? schema ?? ''}`)
 }
 
 class PostgresQueueEngine implements QueueEngine {
   readonly engine = 'postgres'
   readonly capabilities = postgresQueueCapabilities
+  readonly location: string
   readonly #client: QueueClient
   readonly #poller: Poller
   /** One `QueueAppends` per topic, shared by all objects that represent the topic, so that appends stay in order across callers. */
   readonly #appends = new Map<number, QueueAppends>()
 
-  constructor(client: QueueClient) {
+  constructor(client: QueueClient, location: string) {
     this.#client = client
+    this.location = location
     this.#poller = new Poller(client)
   }
 

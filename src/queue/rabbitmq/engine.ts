@@ -94,6 +94,10 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     this.publisher = new Publisher(this.#publishing, this.options)
   }
 
+  get location(): string {
+    return this.options.target.address
+  }
+
   status(): RabbitmqStatus {
     const [publishing, consuming] = [this.#publishing, this.consuming]
     return {

@@ -26,7 +26,7 @@ import {
   type TopicOptions,
   topicUnknown,
 } from '../contract.ts'
-import { checkFile } from '../../connections/sqlite/file.ts'
+import { checkFile, fileLocation } from '../../connections/sqlite/file.ts'
 import { GroupCommit } from '../../connections/sqlite/group-commit.ts'
 import type { SqliteWriter } from '../../connections/sqlite/writer.ts'
 import { openQueueFile } from './file.ts'
@@ -71,6 +71,7 @@ export function sqliteQueue(options: SqliteQueueOptions): QueueEngine {
 class SqliteQueueEngine implements QueueEngine, LeaseHost {
   readonly engine = 'sqlite'
   readonly capabilities = sqliteQueueCapabilities
+  readonly location: string
   readonly store: QueueStore
   readonly #file: SqliteWriter
   readonly #groups: GroupCommit<WakeScope>
@@ -90,6 +91,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     checkInteger('pollMs', pollMs, 1, 60_000)
     checkInteger('cacheKiB', cacheKiB, 64, 16 * 1024 ** 2)
     this.#pollMs = pollMs
+    this.location = fileLocation(file)
     this.#file = openQueueFile(file, this.#lifetime, cacheKiB, timeoutMs)
     this.#groups = new GroupCommit(this.#file, { groupCallsMax, timeoutMs, committed: (group) => this.#wakeFor(group) })
     this.#version = this.#file.database.prepare('pragma data_version')

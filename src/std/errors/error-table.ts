@@ -73,7 +73,7 @@ export const errorTable = Object.freeze({
     404,
     false,
     'There is no such outcome',
-    'Check the id. Either it was never accepted, or its outcome is past the retention period.',
+    'Check the id and the tenant. Either the id was never accepted for this tenant, or its outcome is past the retention period.',
   ),
   'headers-too-large': entry(
     431,

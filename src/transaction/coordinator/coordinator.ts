@@ -18,6 +18,7 @@ import type { BranchEnd } from '../../databases/participant-contract.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
+import { offerAttention } from '../../std/attention-sources.ts'
 import { CloseDeadline, processClock } from '../clock.ts'
 import type {
   BeginOptions,
@@ -28,7 +29,8 @@ import type {
   TransactionOptions,
 } from '../coordinator-contract.ts'
 import { Cancellation, Deadlines } from './cancellation.ts'
-import { type Doubt, type DoubtVerdict, listDoubts, resolveDoubt } from './in-doubt.ts'
+import { type Doubt, type DoubtVerdict, findDoubts, listDoubts, resolveDoubt } from './in-doubt.ts'
+import { doubtSource } from './inspect.ts'
 import { PhaseTwo } from './phase-two.ts'
 import { DecisionCleaner } from './decision-cleaner.ts'
 import { checkNode, GidSource, noHomeTag, homeTag } from './global-transaction-id.ts'
@@ -67,7 +69,12 @@ const coordinatorOptionNames = [
 const beginOptionNames = ['databases', 'epochs', 'timeoutMs', 'statementTimeoutMs', 'lockTimeoutMs', 'signal', 'home']
 
 /** Creates a coordinator, connects to the databases and starts recovery. The databases do not have to be available yet. */
-export async function createCoordinator(options: CoordinatorOptions): Promise<Coordinator> {
+export function createCoordinator(options: CoordinatorOptions): Promise<Coordinator> {
+  return openCoordinator(options, { isOfApp: false })
+}
+
+/** Like `createCoordinator`. `isOfApp` is true for the coordinator of an app's home (see `InspectedCoordinator`). */
+export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: { readonly isOfApp: boolean }): Promise<Coordinator> {
   checkNames('createCoordinator', options, coordinatorOptionNames)
   const limits = checkLimits(options)
   checkNode(options.node ?? 'n')
@@ -83,7 +90,7 @@ export async function createCoordinator(options: CoordinatorOptions): Promise<Co
       },
     )
   }
-  return new OpenCoordinator(deployment, limits, options)
+  return new OpenCoordinator(deployment, limits, options, isOfApp)
 }
 
 /** A `transaction()` callback inside which the current code is running. `outer` is the enclosing callback, if there is one. */
@@ -126,7 +133,7 @@ class OpenCoordinator implements Coordinator {
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
   #nestingChecks = 0
 
-  constructor(deployment: Deployment, limits: CoordinatorLimits, options: CoordinatorOptions) {
+  constructor(deployment: Deployment, limits: CoordinatorLimits, options: CoordinatorOptions, isOfApp: boolean) {
     const { clock = processClock, random = Math.random, node = 'n', epoch, randomInt, home = null, isRetired = () => false } = options
     this.deployment = deployment
     this.site = siteOf(deployment)
@@ -162,6 +169,15 @@ class OpenCoordinator implements Coordinator {
       live: this.#dependencies.live,
     })
     if (options.recovery ?? true) this.#recovery.start()
+    const source = doubtSource({
+      deployment,
+      isOfApp,
+      findDoubts: (search) => this.#lifetime.call(() => findDoubts(deployment, search)),
+      isRunning: (gid) => this.#dependencies.live.has(gid),
+      resolveDoubt: (gid, verdict) => this.resolveDoubt(gid, verdict),
+      heuristicGids: () => this.#recovery.heuristicGids,
+    })
+    offerAttention(this.#lifetime, () => [source])
   }
 
   get counts(): Coordinator['counts'] {

@@ -72,21 +72,42 @@ interface Evidence {
   readonly unavailable: Set<string>
 }
 
+export interface DoubtSearch {
+  /** The gids to inspect, whether or not they have a prepared branch. */
+  readonly gids: readonly string[]
+  /** Returns true if a further gid that has a prepared branch is to be inspected too. */
+  readonly includesPrepared: (gid: string) => boolean
+}
+
+export interface FoundDoubts {
+  readonly doubts: Doubt[]
+  /** The names of the databases that did not respond. */
+  readonly unavailable: ReadonlySet<string>
+}
+
 /**
  * Returns every transaction in doubt, oldest first. Transactions that only an unavailable database knows about are
  * missing from the list. A listed transaction that waits for an unavailable database names that database.
+ *
+ * This function queries the databases about every stored decision. Code that runs repeatedly should use `findDoubts`.
  */
 export async function listDoubts(deployment: Deployment): Promise<Doubt[]> {
-  const evidence = await gatherEvidence(deployment)
-  const gids = new Set([...evidence.prepared.keys(), ...evidence.decisions.keys()])
-  const semaphore = new Semaphore(concurrencyMax)
-  const doubts = await Promise.all([...gids].map((gid) => semaphore.use(() => classifyDoubt(deployment, gid, evidence))))
-  return doubts.filter((doubt) => doubt !== null).sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))
+  const evidence = await gatherEvidence(deployment, (log) => listDecisions(log, deployment.prefix))
+  return classifyDoubts(deployment, [...evidence.prepared.keys(), ...evidence.decisions.keys()], evidence)
+}
+
+/** Like `listDoubts`, but inspects only the given transactions, so the number of queries does not depend on the stored decisions. */
+export async function findDoubts(deployment: Deployment, { gids, includesPrepared }: DoubtSearch): Promise<FoundDoubts> {
+  // Reading one decision shows whether a log responds.
+  const evidence = await gatherEvidence(deployment, (log) => log.decisions(deployment.prefix, 1))
+  const doubts = await classifyDoubts(deployment, [...gids, ...[...evidence.prepared.keys()].filter(includesPrepared)], evidence)
+  return { doubts, unavailable: evidence.unavailable }
 }
 
 /** Returns the transaction in doubt that has this gid. Returns null if the transaction is not in doubt, or no longer in doubt. */
 export async function showDoubt(deployment: Deployment, gid: string): Promise<Doubt | null> {
-  return (await listDoubts(deployment)).find((doubt) => doubt.gid === gid) ?? null
+  if (!gid.startsWith(deployment.prefix)) return null
+  return (await findDoubts(deployment, { gids: [gid], includesPrepared: () => false })).doubts[0] ?? null
 }
 
 /**
@@ -187,7 +208,7 @@ async function assertHomeAgrees(
   )
 }
 
-async function gatherEvidence(deployment: Deployment): Promise<Evidence> {
+async function gatherEvidence(deployment: Deployment, readDecisions: (log: DecisionLog) => Promise<Decision[]>): Promise<Evidence> {
   const evidence: Evidence = { prepared: new Map(), decisions: new Map(), unavailable: new Set() }
   const listOrMarkUnavailable = async <T>(name: string, call: () => Promise<T[]>): Promise<T[]> => {
     try {
@@ -207,8 +228,7 @@ async function gatherEvidence(deployment: Deployment): Promise<Evidence> {
       }
     }),
     ...[...deployment.logs.values()].map(async (log) => {
-      for (const decision of await listOrMarkUnavailable(log.name, () => listDecisions(log, deployment.prefix)))
-        evidence.decisions.set(decision.gid, decision)
+      for (const decision of await listOrMarkUnavailable(log.name, () => readDecisions(log))) evidence.decisions.set(decision.gid, decision)
     }),
   ])
   return evidence
@@ -223,6 +243,12 @@ async function listDecisions(log: DecisionLog, prefix: string): Promise<Decision
     const decisions = await log.decisions(prefix, limit)
     if (decisions.length < limit || decisions.filter(({ verdict }) => verdict === 'commit').length >= decisionsMax) return decisions
   }
+}
+
+async function classifyDoubts(deployment: Deployment, gids: readonly string[], evidence: Evidence): Promise<Doubt[]> {
+  const semaphore = new Semaphore(concurrencyMax)
+  const doubts = await Promise.all([...new Set(gids)].map((gid) => semaphore.use(() => classifyDoubt(deployment, gid, evidence))))
+  return doubts.filter((doubt) => doubt !== null).sort((a, b) => (a.since ?? Infinity) - (b.since ?? Infinity))
 }
 
 async function classifyDoubt(deployment: Deployment, gid: string, { prepared, decisions, unavailable }: Evidence): Promise<Doubt | null> {

@@ -130,6 +130,7 @@ export class Recovery {
   readonly #passes = new Coalescer(() => this.#executePass())
   readonly #countUnfinished: (count: number) => number
   #previouslyUnavailable: readonly string[] = []
+  #heuristicGids: readonly string[] = []
 
   constructor(dependencies: RecoveryDependencies) {
     this.#dependencies = dependencies
@@ -209,7 +210,13 @@ export class Recovery {
       away: unavailable,
       ms: now - startedAt,
     }))
+    this.#heuristicGids = pass.heuristics.map(({ gid }) => gid)
     return { ...report, oldestMs }
+  }
+
+  /** The gids of the transactions that the last completed pass found to have been ended by hand. */
+  get heuristicGids(): readonly string[] {
+    return this.#heuristicGids
   }
 
   /** Lists the prepared branches of all databases concurrently, and resolves the branches that are in doubt. */

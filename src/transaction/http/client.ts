@@ -82,13 +82,15 @@ export interface HttpClient extends AsyncDisposable {
    *
    * Throws:
    * - 'service-forbidden' if the URL is not allowed.
-   * - 'service-refused' for a 4xx status other than 408, 425 and 429. The error has `details.status`, and
-   *   `details.code` if the response contains a code.
+   * - 'service-refused' for a 4xx status other than 408, 425 and 429.
    * - 'service-answer' if the response is a redirect, is not JSON, or is too long.
    * - 'service-failed' for a 5xx, 408, 425 or 429 status, a lost connection or a timeout. This failure may be
    *   transient, and the call may have taken effect.
    * - 'overloaded' if too many calls are queued.
    * - 'stopping' if the client is closed.
+   *
+   * The error for a status of 300 or higher has `details.status`, and `details.code` if the response contains a code.
+   * Its message quotes the reason that the service gave.
    */
   call(call: HttpCall): Promise<HttpAnswer>
   /** Aborts all queued calls and calls in flight, and closes the connections. */
@@ -281,8 +283,8 @@ class UndiciClient implements HttpClient {
       bytes += chunk.length
       if (bytes > this.#limits.answerBytesMax) {
         stream.destroy()
-        // For a failed request, the status code is enough, so ignore the oversized body.
-        if (status >= 300) return ''
+        // The start of the body is enough to say why a request failed.
+        if (status >= 300) return Buffer.concat([...chunks, chunk], this.#limits.answerBytesMax).toString('utf8')
         throw new HeadraceError(
           'service-answer',
           `The response from ${url.origin} is longer than ${this.#limits.answerBytesMax} bytes (answerBytesMax).`,

@@ -15,6 +15,7 @@ import type { CallContext } from '../orchestrator/run-executor.ts'
 import type { FinalStep, Step, StepContext, UndoContext } from '../saga/saga.ts'
 import type { TccFinishContext, TccParticipant, TccTryContext } from '../tcc/tcc.ts'
 import type { HttpClient, HttpRequest } from './client.ts'
+import { reasonInJson, withReason } from './service-reason.ts'
 
 type RequestBuilder<Context> = (context: Context) => HttpRequest
 
@@ -112,8 +113,9 @@ async function validateResult<Result>(
   if (schema === undefined) return body as Result
   const result = await schema['~standard'].validate(body)
   if (result.issues === undefined) return result.value
+  const issue = result.issues[0]?.message ?? 'no reason given'
   throw new HeadraceError(
     'service-answer',
-    `The response from '${branch}' does not match its schema: ${result.issues[0]?.message ?? 'no reason given'}.`,
+    withReason(`The response from '${branch}' does not match its schema (${issue})`, reasonInJson(body)),
   )
 }

@@ -20,8 +20,17 @@ export interface RunError {
 export type Decision = 'forward' | 'back'
 
 export type RunRecord =
-  /** The run is about to call a step or participant. The result of that call may never be recorded. */
-  | { readonly kind: 'call'; readonly branch: string; readonly operation: string; readonly attempt: number }
+  /**
+   * The run is about to call a step or participant. The result of that call may never be recorded. `previousError` says
+   * why the previous attempt failed, unless the attempt before that one failed with the same message.
+   */
+  | {
+      readonly kind: 'call'
+      readonly branch: string
+      readonly operation: string
+      readonly attempt: number
+      readonly previousError?: RunError
+    }
   | { readonly kind: 'done'; readonly branch: string; readonly operation: string; readonly result?: unknown }
   /** The call has failed and will not be retried. `certain` is true if the call is known to have had no effect. */
   | { readonly kind: 'failed'; readonly branch: string; readonly operation: string; readonly error: RunError; readonly certain: boolean }
@@ -130,6 +139,12 @@ export function parseRecord(text: string): RunRecord {
 /** Converts any thrown value into the `RunError` that a journal record stores. */
 export function runError(error: unknown, branch = '', operation = ''): RunError {
   return { branch, operation, code: codeOf(error), message: errorMessage(error, messageLengthMax) }
+}
+
+/** Adds the error of the last retried attempt to the error of a call that was cut short, which does not say why the call took so long. */
+export function withRetriedError(error: RunError, retried: RunError | undefined): RunError {
+  if (retried === undefined || retried.message === error.message) return error
+  return { ...error, message: errorMessage(`${error.message} An earlier attempt failed: ${retried.message}`, messageLengthMax) }
 }
 
 function codeOf(error: unknown): string {

@@ -108,6 +108,8 @@ export interface OwnerHeartbeat {
 export interface SagaLog {
   /** The engine that stores the saga log: 'memory', 'sqlite', 'postgres' or 'mysql'. */
   readonly engine: string
+  /** Identifies where the runs are stored, so that operators see a run once even if two logs have it open. Contains no password. */
+  readonly location?: string | undefined
   /**
    * Creates the run, unless a run with this id already exists. In both cases, the returned `run` is the run that the
    * saga log now stores.

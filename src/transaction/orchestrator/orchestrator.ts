@@ -17,6 +17,7 @@ import { type DiagnosticEvents, publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runOwnerPattern, type NewRun, type SagaLog, type StoredRun } from './log-contract.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
+import { offerAttention } from '../../std/attention-sources.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -31,7 +32,7 @@ import { combineSignals } from '../combine-signals.ts'
 import { RunCountPublisher } from './run-count-publisher.ts'
 import { RunClaims } from './run-claim-scheduler.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
-import { redriveRun } from './inspect.ts'
+import { parkedRunSource, redriveRun } from './inspect.ts'
 import { newRun } from './new-run.ts'
 import { checkOrchestratorOptions, type OrchestratorLimits } from './options.ts'
 import type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun, WaitOptions } from './orchestrator-contract.ts'
@@ -117,6 +118,8 @@ class LogOrchestrator implements Orchestrator {
       closing: this.#lifetime.signal,
       onClaimed,
     })
+    const source = parkedRunSource({ deployment, log, names, redrive: (id) => this.redrive(id) })
+    offerAttention(this.#lifetime, () => [source])
     if (work) this.#ownership.start()
     detach(this.#lifetime.track(this.#pollLoop()))
     if (work) detach(this.#lifetime.track(this.#pruneLoop()))

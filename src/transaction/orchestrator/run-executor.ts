@@ -19,7 +19,7 @@ import { withAbort } from '../../std/async/timeout.ts'
 import { withClockTimeout, startTimeout, type TransactionClock } from '../clock.ts'
 import { combineSignals, pauseUnlessAborted } from '../combine-signals.ts'
 import type { CallLimits } from './call-retry-limits.ts'
-import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused } from './journal.ts'
+import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused, withRetriedError } from './journal.ts'
 
 /** The context that is passed to every call of a step or participant. */
 export interface CallContext {
@@ -167,17 +167,21 @@ export class OwnedRun {
       'saga-failed',
       `The process died in each of the attempts to call ${operation} of '${branch}'.`,
     )
+    let retried: RunError | undefined
+    let recordedMessage: string | undefined
     for (;;) {
       const { attempts, tries: attemptsSinceRedrive, done, result, failed } = this.state.call(branch, operation)
       if (done) return { kind: 'done', result }
       if (failed !== null) return { kind: 'failed', ...failed }
-      if (isAborted(spec)) return this.#failedResult(spec, spec.signal?.reason ?? lastError, false)
+      if (isAborted(spec)) return this.#failedResult(spec, spec.signal?.reason ?? lastError, false, retried)
       if (attemptsSinceRedrive > limits.retriesMax) return this.#failedResult(spec, lastError, false)
       this.left.throwIfAborted()
       if (this.#dependencies.closing.aborted) throw new RunLeft('closing')
       const attempt = attempts + 1
       this.#checkJournalCapacity(branch, operation)
-      this.note({ kind: 'call', branch, operation, attempt })
+      const isNewError = retried?.message !== recordedMessage
+      this.note({ kind: 'call', branch, operation, attempt, ...(isNewError && retried && { previousError: retried }) })
+      recordedMessage = retried?.message
       await this.flush()
       this.#publishEvent('call', spec, attempt, null, 0)
       crashPoint('saga.before-call')
@@ -197,7 +201,8 @@ export class OwnedRun {
       this.#publishEvent(isFinal ? 'failed' : 'retry', spec, attempt, runError(lastError).code, ms)
       // Only a refusal of the first attempt proves that the call had no effect. If a retry is refused, an earlier attempt may
       // have had an effect.
-      if (isFinal) return this.#failedResult(spec, lastError, refused && attempt === 1)
+      if (isFinal) return this.#failedResult(spec, lastError, refused && attempt === 1, isAborted(spec) ? retried : undefined)
+      retried = runError(lastError, branch, operation)
       await this.#pause(spec, attemptsSinceRedrive, lastError)
     }
   }
@@ -252,8 +257,8 @@ export class OwnedRun {
     await pauseUnlessAborted(this.#dependencies.clock, ms, [this.left, this.#dependencies.closing, spec.signal])
   }
 
-  #failedResult({ branch, operation }: CallSpec, error: unknown, certain: boolean): CallResult {
-    return { kind: 'failed', error: runError(error, branch, operation), certain }
+  #failedResult({ branch, operation }: CallSpec, error: unknown, certain: boolean, retried?: RunError): CallResult {
+    return { kind: 'failed', error: withRetriedError(runError(error, branch, operation), retried), certain }
   }
 
   #checkJournalCapacity(branch: string, operation: string): void {

@@ -14,6 +14,7 @@ import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } f
 import { inaccessibleTablesSql } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import type { Database } from '../../databases/contract.ts'
+import { locationOf } from '../../std/attention-sources.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import {
@@ -104,6 +105,7 @@ export function participantSagaLog(participant: Participant, options: Participan
 
 class ParticipantLog implements SagaLog {
   readonly engine: string
+  readonly location: string
   readonly #participant: Participant
   readonly #transactions: LogTransactions
   readonly #writesMax: number
@@ -122,6 +124,7 @@ class ParticipantLog implements SagaLog {
     checkInteger('settleWaitMs', settleWaitMs, 0, 3_600_000)
     checkInteger('writesMax', writesMax, 1, 1_000_000)
     this.engine = participant.engine
+    this.location = locationOf(participant)
     this.#participant = participant
     this.#transactions = new LogTransactions(participant, statementTimeoutMs, settleWaitMs)
     this.#writesMax = writesMax

@@ -27,7 +27,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Optional } from '../../std/options/optional-members-type.ts'
 import { type CallLimits, checkCallLimits, finishLimits, forwardLimits } from '../orchestrator/call-retry-limits.ts'
 import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFinish, storedName } from '../orchestrator/definition.ts'
-import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
+import { ParkRun, type RunError, runError, type RunState, withRetriedError } from '../orchestrator/journal.ts'
 import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/run-executor.ts'
 
 export interface TccTryContext<Input> extends CallContext {
@@ -186,7 +186,8 @@ async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[]
     run.note({ kind: 'decided', decision: 'forward' })
     return
   }
-  const error = stop.signal.reason === timeoutError ? runError(timeoutError, first.error.branch, 'try') : first.error
+  const hidesTimeout = stop.signal.reason === timeoutError && first.error.code !== timeoutError.code
+  const error = hidesTimeout ? withRetriedError(runError(timeoutError, first.error.branch, 'try'), first.error) : first.error
   for (const each of failures) recordFailure(run, each)
   run.note({ kind: 'decided', decision: 'back', error })
 }

@@ -112,7 +112,7 @@ test('a stop during the import leaves the journal usable by 0.1.0', async () => 
 
 test('the command line reads a journal before the first start', async () => {
   const { dataDir, answers } = await files()
-  expect((await localDeadLetters(dataDir, { after: 4, limit: 9 })).deadLetters).toMatchObject([{ position: 5, id: 'skipped' }])
+  expect((await localDeadLetters(dataDir).list({ after: 4, limit: 9 })).deadLetters).toMatchObject([{ position: 5, id: 'skipped' }])
   expect(await localOutcome(dataDir, 'order.buy', 'acme', 'acme')).toEqual(answers.acme)
   expect(await localOutcome(dataDir, 'order.buy', 'default', 'waiting-1')).toMatchObject({ status: 'pending', position: 12 })
   expect(await localOutcome(dataDir, 'order.buy', 'default', 'acme')).toBeNull()
@@ -284,7 +284,7 @@ describe('after a version that ignored the journal has run', () => {
   test("a home that has accepted no command is replaced by the journal's data", async () => {
     const data = await files()
     await ignoring(data, async () => null)
-    expect((await localDeadLetters(data.dataDir, { after: 0, limit: 9 })).deadLetters).toHaveLength(2)
+    expect((await localDeadLetters(data.dataDir).list({ after: 0, limit: 9 })).deadLetters).toHaveLength(2)
     const seen = await readHome(shop(data.environment).app, data.dataDir)
     await seen?.close()
     expect(seen?.log.name).toBe('journal')

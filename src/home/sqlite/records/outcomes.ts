@@ -28,11 +28,18 @@ type Values = [id: string] | FullValues
 const isFull = (values: Values): values is FullValues => values.length > 1
 const outcomeOf = ([id, status, digest, body, position, at]: FullValues): StoredOutcome => ({ id, status, digest, body, position, at })
 
-interface OutcomeRow {
+export interface OutcomeRow {
   readonly n: number
   readonly outcomes: string
   readonly crc: number
 }
+
+const valuesOf = (file: AppFile, { n, outcomes, crc }: OutcomeRow): Values[] =>
+  parseChecked(file, `row ${n} of its outcomes`, outcomes, crc, n)
+
+/** Returns the outcomes of a row, with null in place of each deleted outcome. Throws 'data-corrupt'. */
+export const outcomesIn = (file: AppFile, row: OutcomeRow): (StoredOutcome | null)[] =>
+  valuesOf(file, row).map((values) => (isFull(values) ? outcomeOf(values) : null))
 
 export class Outcomes {
   readonly pages: IdPages
@@ -52,7 +59,7 @@ export class Outcomes {
     this.#next = last === null ? (rest[0]?.n ?? 1) : last + 1
     for (const row of rest) {
       if (row.n !== this.#next) throw corruptFileError(file, `row ${this.#next} of its outcomes is missing`)
-      const pairs = this.#valuesOf(row).flatMap(([id]) => [this.#fingerprintOf(id), row.n])
+      const pairs = valuesOf(file, row).flatMap(([id]) => [this.#fingerprintOf(id), row.n])
       this.pages.addToTail(pairs, openMs)
       this.#next += 1
     }
@@ -146,7 +153,7 @@ export class Outcomes {
       .statement(`select n, outcomes, crc from headrace_outcome where n between ? and ? and instr(outcomes, '"failed"') order by n`)
       .all(first, last) as OutcomeRow[]
     return rows.flatMap((row) =>
-      this.#valuesOf(row).flatMap((values) => (isFull(values) && values[1] === 'failed' ? outcomeOf(values) : [])),
+      valuesOf(this.#file, row).flatMap((values) => (isFull(values) && values[1] === 'failed' ? outcomeOf(values) : [])),
     )
   }
 
@@ -157,10 +164,6 @@ export class Outcomes {
   #read(n: number): Values[] {
     const row = this.#file.statement('select n, outcomes, crc from headrace_outcome where n = ?').get(n) as OutcomeRow | undefined
     if (row === undefined) throw corruptFileError(this.#file, `row ${n} of its outcomes is missing`)
-    return this.#valuesOf(row)
-  }
-
-  #valuesOf({ n, outcomes, crc }: OutcomeRow): Values[] {
-    return parseChecked(this.#file, `row ${n} of its outcomes`, outcomes, crc, n)
+    return valuesOf(this.#file, row)
   }
 }

@@ -18,7 +18,7 @@ import {
   parseRunRow,
 } from '../log-contract.ts'
 
-export type SagaLogCall = Exclude<keyof SagaLog, 'engine' | 'close'>
+export type SagaLogCall = Exclude<keyof SagaLog, 'engine' | 'location' | 'close'>
 
 /**
  * A simulated failure of a call. With `lost-before`, the call has no effect. With `lost-after`, the call takes effect

@@ -23,7 +23,7 @@ import {
   type StoredRun,
   parseRunRow,
 } from '../log-contract.ts'
-import { checkFile } from '../../../connections/sqlite/file.ts'
+import { checkFile, fileLocation } from '../../../connections/sqlite/file.ts'
 import { GroupCommit } from '../../../connections/sqlite/group-commit.ts'
 import { SqliteWriter } from '../../../connections/sqlite/writer.ts'
 import { stepsSetUp } from '../../../connections/sqlite/migration-steps.ts'
@@ -89,6 +89,7 @@ export function sqliteSagaLog(options: SqliteSagaLogOptions): SagaLog {
 
 class SqliteLog implements SagaLog {
   readonly engine = 'sqlite'
+  readonly location: string
   readonly #path: string
   readonly #callsMax: number
   readonly #file: SqliteWriter
@@ -102,6 +103,7 @@ class SqliteLog implements SagaLog {
     checkInteger('timeoutMs', timeoutMs, 10, 600_000)
     checkInteger('callsMax', callsMax, 1, 1_000_000)
     this.#path = file
+    this.location = fileLocation(file)
     this.#callsMax = callsMax
     // Closing the saga log must not close the SQLite writer immediately, because calls that were already accepted must still be
     // written after close() is called.

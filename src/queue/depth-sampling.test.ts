@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import type { PartitionCounts } from '../../queue/contract.ts'
+import type { PartitionCounts } from './contract.ts'
 import { groupRows, type DepthSample, partitionRows } from './depth-sampling.ts'
 
 const counts = (fields: Partial<PartitionCounts>): PartitionCounts => ({

@@ -9,8 +9,9 @@
  * cannot be recognised as duplicates.
  */
 import { claimPrefix } from '../../databases/sql/ownership-claim-key.ts'
-import type { Deployment } from '../../transaction/coordinator/deployment-databases.ts'
-import type { Doubt } from '../../transaction/coordinator/in-doubt.ts'
+import type { Deployment } from './deployment-databases.ts'
+import type { Doubt } from './in-doubt.ts'
+import { mayHaveEnded } from './inspect.ts'
 
 /** The maximum number of claims that are read from each database. A claim is a row that records which app uses the database. */
 const claimsMax = 1_000
@@ -48,14 +49,6 @@ export async function resolutionAdvice(deployment: Deployment, doubt: Doubt, may
   return mayHaveFiles
     ? advice(...homeNotFoundLines, ...inspectFilesLines, ...noOutcomeLines)
     : { ...advice(...homeNotFoundLines, ...noFilesLines, ...noOutcomeLines), ifHomeIsLost: 'abort' }
-}
-
-/**
- * Returns true if the transaction may already have ended in an unavailable database other than home, and no evidence
- * proves a verdict. In that case, `headrace tx resolve` refuses both commit and abort.
- */
-export function mayHaveEnded({ home, verdict, branches }: Doubt): boolean {
-  return verdict === null && branches.some(({ participant, state }) => state === 'away' && participant !== home)
 }
 
 const homeNotFoundLines = [

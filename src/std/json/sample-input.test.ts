@@ -22,6 +22,7 @@ describe('a sample input', () => {
         deep: z.object({ er: z.object({ y: z.null() }) }),
       }),
     ],
+    ['formats', z.object({ a: z.iso.date(), b: z.iso.datetime(), c: z.email(), d: z.url(), e: z.uuid() })],
     ['a default', z.object({ size: z.string().default('large') })],
   ])('is valid for its schema: %s', (_name, schema) => {
     expect(schema.safeParse(sampleInput(inputSchema(schema))).error).toBeUndefined()

@@ -7,6 +7,14 @@ type Schema = Readonly<Record<string, unknown>>
 /** The maximum nesting depth of a sample input. Values that are nested deeper become null. */
 const depthMax = 5
 
+const samplesByFormat = new Map<unknown, string>([
+  ['date', '2030-01-31'],
+  ['date-time', '2030-01-31T12:00:00Z'],
+  ['email', 'ann@example.com'],
+  ['uri', 'https://example.com/'],
+  ['uuid', '7c9e6679-7425-40de-944b-e07fc1f90ae7'],
+])
+
 export function sampleInput(schema: unknown, name = 'value', depth = 0): unknown {
   if (typeof schema !== 'object' || schema === null || depth > depthMax) return null
   const { const: constant, default: defaultValue, examples, enum: choices, anyOf, oneOf } = schema as Schema
@@ -37,7 +45,7 @@ function sampleOfType(schema: Schema, name: string, depth: number): unknown {
     case 'null':
       return null
     default:
-      return sampleText(name, minLength, maxLength)
+      return samplesByFormat.get(schema['format']) ?? sampleText(name, minLength, maxLength)
   }
 }
 

@@ -1,5 +1,5 @@
 /** Samples the depth of queues, and computes the rates of incoming and outgoing messages from two samples taken some time apart. */
-import type { GroupCounts, QueueEngine, QueueTopic } from '../../queue/contract.ts'
+import type { GroupCounts, QueueEngine, QueueTopic } from './contract.ts'
 
 /** The message counts of the topics' consumer groups at one point in time. */
 export interface DepthSample {

@@ -1,0 +1,29 @@
+/** The documents that only the console's routes exchange with its page. */
+
+/** The response of GET /console/api/app. */
+export interface ConsoleApp {
+  readonly name: string
+  readonly version: string
+  /** The names of the commands that callers can send. */
+  readonly commands: readonly string[]
+  readonly queries: readonly string[]
+  /** The request headers by which the app identifies its callers. */
+  readonly identityHeaders: readonly string[]
+  /** The URL at which the clients' server listens. Null if that server also serves the console. */
+  readonly callersUrl: string | null
+}
+
+/** The body of POST /console/api/call, which sends a command or a query as a client would. */
+export interface ConsoleCall {
+  /** `commands/NAME`, or `queries/NAME` with its parameters. */
+  readonly path: string
+  readonly headers: Readonly<Record<string, string>>
+  /** The input of a command, as JSON text. */
+  readonly body?: string
+}
+
+export interface ConsoleCallResult {
+  readonly status: number
+  readonly body: string
+  readonly ms: number
+}

@@ -1,0 +1,1 @@
+export function consoleFiles(): Readonly<Record<string, string>>

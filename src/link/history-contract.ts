@@ -1,0 +1,145 @@
+/** What operators see of the latest commands, and of the owner's recent activity. Times are in milliseconds since 1970. */
+import type { OutcomeStatus } from '../home/contract.ts'
+import type { FollowUpFailure } from '../home/follow-up-contract.ts'
+import type { FollowUpView } from './follow-up-contract.ts'
+
+/** 'waiting' means that the owner or home has the command, and that the command has no outcome yet. */
+export type CommandStatus = OutcomeStatus | 'waiting'
+
+/** Selects commands. A command must match every given member exactly. */
+export interface CommandFilter {
+  readonly command?: string | undefined
+  /** The id that the caller sent. */
+  readonly id?: string | undefined
+  readonly key?: string | undefined
+  readonly tenant?: string | undefined
+  readonly status?: CommandStatus | undefined
+  /** The `older` of the previous page. */
+  readonly before?: string | undefined
+  readonly limit: number
+}
+
+export interface CommandSummary {
+  /** Identifies the command in a request for its story. Treat the text as opaque. */
+  readonly ref: string
+  readonly position: number
+  readonly command: string
+  readonly tenant: string
+  readonly id: string
+  readonly status: CommandStatus
+  /** The code of a rejection or a failure. */
+  readonly code: string | null
+  /** When the outcome was decided, or when a waiting command was accepted. */
+  readonly at: number
+  /** Null if only the outcome is known, which does not include the key. */
+  readonly key: string | null
+  /** The time from acceptance to the outcome, in milliseconds. After a redrive, the time starts again. Null if it is not known. */
+  readonly ms: number | null
+}
+
+export interface CommandPage {
+  /** The matching commands, newest first. */
+  readonly commands: readonly CommandSummary[]
+  /** The number of commands that were examined for this page. One page examines a bounded number, so it may be short or empty. */
+  readonly scanned: number
+  /** Continues the search with older commands. Null if there are none. */
+  readonly older: string | null
+}
+
+export interface FailedAttempt extends FollowUpFailure {
+  readonly at: number
+  /** 'perform' for a call of `perform`, and 'run' for the handlers of the command. */
+  readonly step: 'run' | 'perform'
+  /** The class of the thrown error, its causes, and the frames of its stack that are in the app's code. One entry per line. Null if no error was thrown. */
+  readonly origin: string | null
+  /** Counts the attempts of the step from 1. */
+  readonly attempt: number
+}
+
+/** Everything that is known about one command. A member is null if it is neither in home nor in the owner's memory. */
+export interface CommandStory extends CommandSummary {
+  readonly acceptedAt: number | null
+  /** The input as JSON text. */
+  readonly input: string | null
+  /** The caller's identity as JSON text. */
+  readonly caller: string | null
+  readonly traceparent: string | null
+  /** The outcome document as JSON text, exactly as callers receive it. Null while the command waits. */
+  readonly outcome: string | null
+  /** The result of `perform` as JSON text, cut to 1,000 characters. */
+  readonly performed: string | null
+  /** What sent the command. `ref` is null if the command that sent it cannot be found any more. */
+  readonly cause:
+    | { readonly kind: 'caller' }
+    | { readonly kind: 'schedule'; readonly schedule: string; readonly dueAt: number }
+    | { readonly kind: 'command'; readonly command: string; readonly id: string; readonly ref: string | null; readonly dueAt: number }
+    | null
+  /** The latest failed attempts that this owner has seen, oldest first. */
+  readonly attempts: readonly FailedAttempt[]
+  /** Present while the command is a dead letter. `message` is the error of the handler or the database, and `ref` is as in `AttentionItem`. */
+  readonly deadLetter:
+    | (FollowUpFailure & { readonly ref: string; readonly diedAt: number; readonly attempts: number; readonly blocks: boolean })
+    | null
+  /** Present if the command waits behind a blocked key. `retryAt` is null if a dead letter blocks the key. */
+  readonly blocked: { readonly retryAt: number | null } | null
+  /** The follow-ups of the command that have become commands, oldest first. */
+  readonly followUps: readonly CommandSummary[]
+  /** The follow-ups of the command that still wait. */
+  readonly scheduled: readonly FollowUpView[]
+}
+
+/** The owner's work during about one second. */
+export interface ActivitySample {
+  /** The end of the sample. */
+  readonly at: number
+  /** Commands per second. Repeated ids are not counted. */
+  readonly committed: number
+  readonly rejected: number
+  readonly failed: number
+  readonly refused: number
+  /** The time from acceptance to the outcome, in milliseconds. Null if no command has finished. */
+  readonly p50Ms: number | null
+  readonly p99Ms: number | null
+  /** The mean number of commands in a batch. Null if no batch has committed. */
+  readonly batchSize: number | null
+  /** The number of accepted commands that have no outcome, in memory, in home or in the command queue. */
+  readonly backlog: number
+}
+
+export interface CommandActivity {
+  readonly command: string
+  readonly perSecond: number
+  /** The fraction of the elapsed time that the owner spent in the handlers of this command, from 0 to 1. */
+  readonly share: number
+  /** The owner's time for one attempt, in milliseconds. */
+  readonly handlerMs: number
+  /** The time from acceptance to the outcome among the latest commands, in milliseconds. Null if none of them has this name. */
+  readonly p50Ms: number | null
+  readonly p99Ms: number | null
+  /** The mean duration of the recent calls of `perform`, in milliseconds. Null if there were none. */
+  readonly performMs: number | null
+}
+
+export interface QueryActivity {
+  readonly query: string
+  readonly perSecond: number
+  /** The mean and the longest time to respond, in milliseconds. */
+  readonly meanMs: number
+  readonly maxMs: number
+  /** The number of calls that have failed. */
+  readonly failed: number
+}
+
+export interface Activity {
+  /** When this owner started. A different value means that earlier samples came from another owner. */
+  readonly startedAt: number
+  readonly now: number
+  /** The samples that ended after the requested time, oldest first. The owner keeps the last 15 minutes. */
+  readonly samples: readonly ActivitySample[]
+  /** The ten most frequent keys among the latest commands of the last minute. `share` is the fraction of these commands. A key that occurs only once is left out. */
+  readonly hotKeys: readonly { readonly key: string; readonly share: number; readonly perSecond: number }[]
+  /** The commands of the last minute, sorted by `share`, highest first. */
+  readonly commands: readonly CommandActivity[]
+  /** The queries that the owner's node has served in the last minute, sorted by `meanMs`, highest first. */
+  readonly queries: readonly QueryActivity[]
+}

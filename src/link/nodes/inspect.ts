@@ -1,0 +1,22 @@
+/** What an operator may see of the nodes that share a home, and do with them. */
+import type { NodeStatus, Operations } from '../contract.ts'
+
+export interface NodeInspection {
+  list(): Promise<{ readonly nodes: readonly NodeStatus[] }>
+  /** Throws 'node-unknown', or 'node-alone' if no other node could replace a node that is to be drained. */
+  act(action: 'drain' | 'resume', node: string): Promise<{ readonly node: string; readonly done: 'drain' | 'resume' }>
+}
+
+export const inspectNodes = (operations: Pick<Operations, 'nodes' | 'drain'>): NodeInspection => ({
+  list: async () => ({ nodes: await operations.nodes() }),
+  act: (done, node) => operations.drain(node, done === 'drain').then(() => ({ node, done })),
+})
+
+/**
+ * Describes a node's role. The node's `lag` is deliberately not shown, because a standby has no copy of the data that
+ * could fall behind. A standby has only cached query results, and checks that they are current before it serves them.
+ */
+export function roleOf({ owner, epoch }: Pick<NodeStatus, 'owner' | 'epoch'>): string {
+  if (!owner) return 'standby'
+  return epoch === null ? 'owner' : `owner, epoch ${epoch}`
+}
