@@ -37,7 +37,7 @@ export class ConsoleAccess {
   }
 
   /** Throws 'admin-refused' unless the request may load the page, which contains no data. */
-  checkPlace(request: FastifyRequest): void {
+  checkPageAccess(request: FastifyRequest): void {
     if (this.#hasToken || isLocalRequest(request)) return
     throw refused(
       'This node has no admin token, so its console opens only on its own machine: at localhost or a loopback address, and not through a proxy. Use an SSH tunnel, or start the node with an admin token.',
@@ -61,7 +61,7 @@ export class ConsoleAccess {
 
   /** Returns the secret that the request has proved, either by sending it or by sending a pass of the given kind. */
   #check(request: FastifyRequest, pass: Pass | null): string {
-    this.checkPlace(request)
+    this.checkPageAccess(request)
     if (this.#isFromForeignPage(request)) throw refused("Only the console's own page may send this request.")
     const sent = String(request.headers[credentialHeader] ?? bearerOf(request))
     const expiresAt = Number(sent.split('.', 1)[0])

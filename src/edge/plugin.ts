@@ -98,7 +98,7 @@ async function mount(
     callersOnly,
     notFound: hasOwnPrefix,
   })
-  registerConsoleBesideCallers(fastify, edge, console, operations, { isGuest: true })
+  registerConsoleBesideCallers(fastify, edge, console, operations, { isUsersServer: true })
   // Start the app in the background, because recovery may take longer than Fastify's plugin timeout. Until the app has started,
   // the routes respond with 503, and /readyz reports the reason.
   if (served.apart) detach(startAndMonitor(served, edge, lifetime))

@@ -22,6 +22,7 @@ import { componentKinds, componentOperations, listComponents } from './component
 import type { ListedDeadLetter, Operations } from './contract.ts'
 import { inspectDeadLetters } from './dead-letters/inspect.ts'
 import { RedriveRun } from './dead-letters/redrive-all.ts'
+import { callerIdOf } from './dead-letters/inspect.ts'
 import { isUnknownCall, runProbe } from './doctor-report-contract.ts'
 
 type Node = Required<Operations>
@@ -116,8 +117,7 @@ function deadLetterItem({ position, id, key, command, tenant, input, attempts, c
   return {
     ref: deadLetterRef({ position, diedAt, key, blocks }),
     name: command,
-    // Home stores an id as command/tenant/id.
-    id: id.split('/').slice(2).join('/'),
+    id: callerIdOf(id),
     code,
     message,
     at: diedAt,

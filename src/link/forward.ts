@@ -21,6 +21,15 @@ export function callOperation(link: Link, name: OperationName, args: readonly un
   return (link.operations[name] as Call)(...args)
 }
 
+/**
+ * Rethrows the error of an operation. An owner of an earlier release treats an unknown operation as a protocol error,
+ * which becomes 'route-unknown' here. `lack` ends that error's message, as in 'does not handle follow-ups'.
+ */
+export function rethrowExplainingRelease(error: unknown, name: OperationName, lack: string): never {
+  if (!HeadraceError.is(error) || error.code !== 'link-broken' || !error.message.includes(name)) throw error
+  throw new HeadraceError('route-unknown', `The owner runs an earlier release, which ${lack}.`)
+}
+
 /** `context` is the request's second argument: an `AbortSignal`, or the request object of the user's own server. */
 export function callRequest(link: Link, name: RequestName, argument: unknown, context: unknown): Promise<unknown> {
   return (link[name] as Call)(argument, context)

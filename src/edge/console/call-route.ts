@@ -7,7 +7,7 @@ import { validateHeaderName, validateHeaderValue } from 'node:http'
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf, textFieldOf } from '../../std/errors/thrown-values.ts'
-import { parseJson } from '../../std/json/parse-json.ts'
+import { parseJsonBody, receiveJsonAsText } from '../routes/json-bodies.ts'
 import type { Edge } from '../edge.ts'
 import { resolvePrefix } from '../routes/prefix.ts'
 import type { ConsoleCall, ConsoleCallResult } from './contract.ts'
@@ -16,13 +16,11 @@ export const callRoute: FastifyPluginAsync<{ readonly edge: Edge; readonly calle
   fastify,
   { edge, callers },
 ) => {
-  fastify.removeAllContentTypeParsers()
   // The input is JSON text inside JSON, where each quotation mark takes two bytes.
   const bodyLimit = 2 * edge.limits.bodyBytesMax + 64 * 1024
-  fastify.addContentTypeParser('application/json', { parseAs: 'string', bodyLimit }, (_request, body, done) => done(null, body))
+  receiveJsonAsText(fastify, bodyLimit)
   fastify.post<{ Body: string | undefined }>('/call', async (request): Promise<ConsoleCallResult> => {
-    if (request.body === undefined) throw new HeadraceError('body-missing')
-    const { path, headers, body } = parseCall(parseJson(request.body, { name: 'The body' }))
+    const { path, headers, body } = parseCall(parseJsonBody(request.body))
     const prefix = callers.server === fastify.server ? resolvePrefix(edge.prefix, request.url, 3) : edge.prefix
     if (callers.server !== fastify.server && /(?<!:):\w/.test(prefix))
       throw new HeadraceError('parameter-invalid', `The prefix ${prefix} has parameters, whose values the operations port does not know.`)

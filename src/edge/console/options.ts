@@ -24,9 +24,9 @@ export function registerConsoleBesideCallers(
   edge: Edge,
   options: boolean | ConsoleOptions | undefined,
   operations: OperationsOptions | undefined,
-  { isGuest = false } = {},
+  { isUsersServer = false } = {},
 ): void {
   if (!(options ?? operations === undefined)) return
   const token = (typeof options === 'object' ? options.token : undefined) ?? operations?.token
-  fastify.register(consoleRoutes, { edge, callers: fastify, token, isGuest })
+  fastify.register(consoleRoutes, { edge, callers: fastify, token, isUsersServer })
 }

@@ -26,7 +26,7 @@ export interface ConsoleDependencies {
   readonly callers: FastifyInstance
   readonly token: string | undefined
   /** True in the user's own server. Without a token, requests for other host names then reach the user's routes instead of a refusal. */
-  readonly isGuest?: boolean
+  readonly isUsersServer?: boolean
 }
 
 const loopbackHost = /^(?:localhost|127(?:\.\d+){3}|\[::1\])(?::\d+)?$/i
@@ -51,12 +51,12 @@ const mediaTypes = {
 export const consoleRoutes: FastifyPluginAsync<ConsoleDependencies> = async (fastify, dependencies) => {
   const access = new ConsoleAccess(fastify, dependencies.token)
   const routes = async (scope: FastifyInstance): Promise<void> => {
-    if (dependencies.isGuest === true && dependencies.token === undefined)
+    if (dependencies.isUsersServer === true && dependencies.token === undefined)
       scope.addHook('onRoute', (route) => void Object.assign(route, { constraints: { host: loopbackHost } }))
     scope.addHook('onRoute', sendJsonAsText)
     scope.addHook('onRequest', async (request, reply) => {
       reply.headers(responseHeaders)
-      access.checkPlace(request)
+      access.checkPageAccess(request)
     })
     addFileRoutes(scope)
     scope.post('/api/ticket', async (request) => ({ ticket: access.ticketFor(request) }))

@@ -12,7 +12,7 @@ import { forward } from '../../link/forward.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
-import { parseJson } from '../../std/json/parse-json.ts'
+import { parseJsonBody, receiveJsonAsText } from './json-bodies.ts'
 import { parseWholeNumber, type QueryParameters } from './admin-parameters.ts'
 
 const itemsMax = 1_000
@@ -21,17 +21,13 @@ const bodyBytesMax = 1024 ** 2
 export const attentionRoutes: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
   const { operations } = forward(() => link)
   const totals = singleFlight(() => listAttention(operations, 0))
-  fastify.removeAllContentTypeParsers()
-  fastify.addContentTypeParser('application/json', { parseAs: 'string', bodyLimit: bodyBytesMax }, (_request, body, done) =>
-    done(null, body),
-  )
+  receiveJsonAsText(fastify, bodyBytesMax)
   fastify.get<{ Querystring: QueryParameters }>('/attention', async ({ query }) => {
     const limit = parseWholeNumber('limit', query['limit'] ?? '50', itemsMax)
     return { groups: await (limit === 0 ? totals() : listAttention(operations, limit)) }
   })
   fastify.post<{ Body: string | undefined }>('/attention', async ({ body }) => {
-    if (body === undefined) throw new HeadraceError('body-missing')
-    return { results: await actOnAttention(operations, parseRequest(parseJson(body, { name: 'The body' }))) }
+    return { results: await actOnAttention(operations, parseRequest(parseJsonBody(body))) }
   })
 }
 

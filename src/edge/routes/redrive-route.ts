@@ -11,20 +11,16 @@ import type { FastifyPluginAsync } from 'fastify'
 import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
 import type { DeadLetterInspection } from '../../link/dead-letters/inspect.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { parseJson } from '../../std/json/parse-json.ts'
+import { parseJsonBody, receiveJsonAsText } from './json-bodies.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 
 const deadLettersMax = 1_000
 const bodyBytesMax = 256 * 1024
 
 export const redriveRoute: FastifyPluginAsync<{ readonly deadLetters: DeadLetterInspection }> = async (fastify, { deadLetters }) => {
-  fastify.removeAllContentTypeParsers()
-  fastify.addContentTypeParser('application/json', { parseAs: 'string', bodyLimit: bodyBytesMax }, (_request, body, done) =>
-    done(null, body),
-  )
+  receiveJsonAsText(fastify, bodyBytesMax)
   fastify.post<{ Body: string | undefined }>('/dead-letters/redrive', async ({ body }): Promise<RedrivePage> => {
-    if (body === undefined) throw new HeadraceError('body-missing')
-    return deadLetters.redriveMany(parseDeadLetters(parseJson(body, { name: 'The body' })))
+    return deadLetters.redriveMany(parseDeadLetters(parseJsonBody(body)))
   })
 }
 

@@ -6,9 +6,9 @@ import type { DeadLetter } from '../../home/contract.ts'
 import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
 import { errorPattern } from '../../std/errors/error-pattern.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 import type { Operations } from '../contract.ts'
+import { rethrowExplainingRelease } from '../forward.ts'
 
 /** A dead letter in the form that operators receive. `id` is the id that the caller sent, and `caller` and `input` are parsed JSON. */
 export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input' | 'followUp'> {
@@ -74,18 +74,18 @@ export function inspectDeadLetters(operations: Required<Operations>): DeadLetter
     },
     actOnEvent: (done, position) => operations[`${done}Event`](position).then(() => ({ position, done })),
     redriveMany: (deadLetters) =>
-      operations.redriveMany(deadLetters).catch((error: unknown) => {
-        // An owner of an earlier release treats an unknown operation name as a protocol error.
-        if (!HeadraceError.is(error) || error.code !== 'link-broken' || !error.message.includes('redriveMany')) throw error
-        throw new HeadraceError('route-unknown', 'The owner runs an earlier release, which redrives one dead letter at a time.')
-      }),
+      operations
+        .redriveMany(deadLetters)
+        .catch((error: unknown) => rethrowExplainingRelease(error, 'redriveMany', 'redrives one dead letter at a time')),
     blockedKeys: operations.blockedKeys,
   }
 }
 
+/** Returns the id that the caller sent. Home stores an id as command/tenant/id, which makes it unique across all commands and tenants. */
+export const callerIdOf = (storedId: string): string => storedId.split('/').slice(2).join('/')
+
 function documentOf(deadLetter: DeadLetter): DeadLetterDocument {
-  // Home stores an id as command/tenant/id, which makes it unique across all commands and tenants. Strip the first two parts.
-  const id = deadLetter.id.split('/').slice(2).join('/')
+  const id = callerIdOf(deadLetter.id)
   const caller: unknown = deadLetter.caller === '' ? null : JSON.parse(deadLetter.caller)
   const document = { ...deadLetter, id, caller, input: JSON.parse(deadLetter.input) as unknown }
   const { followUp } = deadLetter
