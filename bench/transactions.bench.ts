@@ -5,14 +5,19 @@
  * For the single transactions, all contenders share one PostgreSQL server and one MariaDB server, but each contender
  * has its own databases. All contenders run the same number of concurrent transactions, and these transactions never
  * touch the same rows.
+ *
+ * BENCH_GROUP runs only one group of comparisons, such as `BENCH_GROUP=home-in-postgres`.
  */
 import { randomUUID } from 'node:crypto'
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'
 import { type Coordinator, createCoordinator } from 'headrace/transaction'
+import { selectComparisons } from './distance/settings.ts'
 import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, type Sample } from './harness.ts'
 import { pathComparisons } from './path/comparisons.ts'
 import { onMariadb, onPostgres, type Transfer, twoPhases } from './transactions/by-hand.ts'
+import { failover } from './transactions/failover.ts'
+import { ordersOverHttp } from './transactions/http-orders.ts'
 import { accounts, type Servers, sharedServers, type Urls } from './transactions/servers.ts'
 
 const callers = 20
@@ -127,10 +132,9 @@ function twoDatabases() {
 
 export default bench('transactions', {
   libraries: ['pg', 'mysql2'],
-  comparisons: [
-    ...pathComparisons,
-    oneDatabase('PostgreSQL', 'stock', onPostgres),
-    oneDatabase('MariaDB', 'wallet', onMariadb),
-    twoDatabases(),
-  ],
+  comparisons: selectComparisons({
+    'in-process': pathComparisons,
+    'single': [oneDatabase('PostgreSQL', 'stock', onPostgres), oneDatabase('MariaDB', 'wallet', onMariadb), twoDatabases()],
+    'home-in-postgres': [ordersOverHttp('one product', 1, { atLeast: 12 }), ordersOverHttp('10,000 products', 10_000), failover],
+  }),
 })

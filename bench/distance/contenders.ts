@@ -33,7 +33,7 @@ export type Contenders = (
   alongside?: (url: string, signal: AbortSignal) => Promise<void>,
 ) => ContenderFactory
 
-export function contendersOf(workload: Workload, start: (workplace: BenchContext) => Promise<Running>): Contenders {
+export function contendersOf(workload: Pick<Workload, 'settings'>, start: (workplace: BenchContext) => Promise<Running>): Contenders {
   const server = shared(start)
   let acknowledged = 0
   return (route, connections, seconds, alongside) => async (workplace) => {

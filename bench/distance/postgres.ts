@@ -28,7 +28,8 @@ async function compileRelay(directory: string): Promise<void> {
   })
 }
 
-function startRelay(target: Server): Promise<Server> {
+/** Starts a relay that adds a millisecond to each round trip to `target`. */
+export function startRelay(target: Server): Promise<Server> {
   return startServer({
     name: 'relay',
     stopSignal: 'SIGTERM',

@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import type { Comparison } from '../harness.ts'
 
-type Groups = Readonly<Record<string, Comparison>>
+type Groups = Readonly<Record<string, Comparison | readonly Comparison[]>>
 
 /** Returns how long each contender is measured in each round, which BENCH_SECONDS can override. */
 export function secondsPerTurn(defaultSeconds: number): number {
@@ -17,9 +17,9 @@ export function selectComparisons(groups: Groups): readonly Comparison[] {
 }
 
 function selectGroups(groups: Groups, name: string | undefined): Comparison[] {
-  if (name === undefined) return Object.values(groups)
+  if (name === undefined) return Object.values(groups).flat()
   if (!Object.hasOwn(groups, name)) throw new Error(`BENCH_GROUP must be one of ${Object.keys(groups).join(', ')}, not '${name}'.`)
-  return [groups[name] as Comparison]
+  return [groups[name] ?? []].flat()
 }
 
 function selectContender(comparisons: readonly Comparison[], name: string | undefined): readonly Comparison[] {

@@ -9,7 +9,7 @@ import { fromCallers, Network, toHome, toNodes } from './network.ts'
 import { orderDuring } from './orders.ts'
 
 /** The duration of a node fault, in milliseconds. It is longer than the longest acceptable wait of a caller. */
-const lastsMs = 4_500
+export const lastsMs = 4_500
 
 export const nodeFaults = ['killed', 'frozen', 'cut off from all', 'cut off from the nodes', 'cut off from PostgreSQL', 'drained'] as const
 export const homeFaults = ['killed', 'silent', 'switched'] as const

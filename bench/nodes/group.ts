@@ -1,4 +1,4 @@
-/** Starts and controls three nodes that share one PostgreSQL database. */
+/** Starts and controls three nodes that share a home in PostgreSQL. */
 import { randomUUID } from 'node:crypto'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -25,21 +25,24 @@ export class Group {
   readonly #nodes = new Map<string, Node>()
   readonly #directory: string
   readonly #environmentOf: EnvironmentOf
+  readonly #app: URL | undefined
 
-  private constructor(directory: string, environmentOf: EnvironmentOf) {
+  private constructor(directory: string, environmentOf: EnvironmentOf, app: URL | undefined) {
     this.#directory = directory
     this.#environmentOf = environmentOf
+    this.#app = app
   }
 
-  static async start(directory: string, environmentOf: EnvironmentOf): Promise<Group> {
-    const group = new Group(directory, environmentOf)
+  /** Starts the nodes. The default app is the shop of the `embedded` benchmark. */
+  static async start(directory: string, environmentOf: EnvironmentOf, app?: URL): Promise<Group> {
+    const group = new Group(directory, environmentOf, app)
     for (const name of names) await group.startNode(name)
     return group
   }
 
   async startNode(name: string): Promise<void> {
     const environment = { ...this.#environmentOf(name), HEADRACE_NODE_NAME: name, HEADRACE_ADMIN_TOKEN: token }
-    this.#nodes.set(name, await startNode(join(this.#directory, name), environment))
+    this.#nodes.set(name, await startNode(join(this.#directory, name), environment, this.#app))
   }
 
   async #list(): Promise<readonly ListedNode[]> {

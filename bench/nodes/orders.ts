@@ -42,6 +42,8 @@ export async function orderDuring(urls: readonly string[], perSecond: number, ch
     .finally(() => {
       ended = true
     })
+  // A failure is thrown below. Without a handler here, it would end the process before the servers are stopped.
+  changing.catch(() => {})
   while (!ended) {
     while (sent.length < ((performance.now() - startedAt) / 1_000) * perSecond) sent.push(order(sent.length))
     await pause(2)

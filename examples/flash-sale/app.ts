@@ -129,7 +129,11 @@ export const walletShow = query('wallet.show', {
   },
 })
 
-// The home database stores ids, outcomes and waiting commands. If no database is a SQLite file, Headrace chooses the home database itself.
-export const home = [ordersDatabase, stockDatabase, walletDatabase].find(({ engine }) => engine === 'sqlite')
+// The home database stores ids, outcomes and waiting commands. Several nodes need a home in PostgreSQL, which HOME_DATABASE can name.
+// Without that variable, home is the first SQLite file. If no database is a SQLite file, Headrace chooses the home database itself.
+const homeName = process.env['HOME_DATABASE']
+export const home = [ordersDatabase, stockDatabase, walletDatabase].find(({ name, engine }) =>
+  homeName ? name === homeName : engine === 'sqlite',
+)
 
 export default defineApp({ name: 'flash-sale', home, commands: [buy, putStock, putWallet], queries: [stockLeft, walletShow] })

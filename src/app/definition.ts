@@ -1,5 +1,6 @@
 /** The types of the app definition that is passed to `defineApp`, and the validation of the definition as a whole. */
 import type { DatabaseHandle } from '../databases/contract.ts'
+import { serverDatabaseOf } from '../databases/server-database.ts'
 import { isLog, type LogEngine } from '../command-log/contract.ts'
 import { checkQueueName, checkTopic, type QueueEngine } from '../queue/contract.ts'
 import { checkNames } from '../std/options/bounds.ts'
@@ -43,7 +44,9 @@ export interface AppDefinition<
   /** Rate limits per tenant and per key. All commands of the app count toward the same limits. */
   readonly rates?: Rates | undefined
   /**
-   * The database that stores command ids, outcomes and waiting commands.
+   * The database that stores command ids, outcomes and waiting commands. It is one of the app's SQLite files, or a
+   * PostgreSQL database if the app has no SQLite file. With a home in PostgreSQL, any number of nodes can run the app.
+   * No command needs to use that database.
    *
    * Default: an app that already has data keeps its current home. A new app uses its only SQLite file or its only
    * PostgreSQL database, or otherwise `home.sqlite` in the data directory.
@@ -98,10 +101,11 @@ export function checkedDefinition(appDefinition: AppDefinition, environment: Rea
   checkName('app', name)
   const commands = uniqueByName('command', appDefinition.commands)
   const queries = uniqueByName('query', appDefinition.queries ?? [])
-  const databases = databasesOf([
+  const used = databasesOf([
     ...[...commands.values()].flatMap(({ options }) => databasesIn(options)),
     ...[...queries.values()].flatMap(({ definition }) => databasesIn(definition)),
   ])
+  const databases = home?.engine === 'postgres' && !used.some((each) => each.name === home.name) ? [...used, home] : used
   checkRates('the app', rates)
   return Object.freeze({
     name,
@@ -121,32 +125,26 @@ export function checkedDefinition(appDefinition: AppDefinition, environment: Rea
 }
 
 function homeOf(databases: readonly DatabaseHandle[], home: DatabaseHandle | undefined): string | null {
-  const candidates = (isOnePostgres(databases) ? databases : databases.filter(({ engine }) => engine === 'sqlite')).map(({ name }) => name)
-  if (isOnePostgres(databases) && new Set(databases.map(({ options }) => options['headraceSchema'])).size > 1)
-    throw new HeadraceError(
-      'app-invalid',
-      `${candidates.join(' and ')} are the same PostgreSQL database. Give them the same headraceSchema.`,
-    )
-  if (home === undefined) return candidates.length === 1 || isOnePostgres(databases) ? (candidates[0] ?? null) : null
-  if (candidates.includes(home.name)) return home.name
+  const files = databases.filter(({ engine }) => engine === 'sqlite')
+  const candidates = files.length > 0 ? files : databases.filter(({ engine }) => engine === 'postgres')
+  const hasDefault = files.length === 1 || new Set(databases.map(serverDatabaseOf)).size === 1
+  const chosen = home === undefined ? (hasDefault ? candidates[0] : undefined) : candidates.find(({ name }) => name === home?.name)
+  if (chosen?.engine === 'postgres') checkSameSchema(databases.filter((each) => serverDatabaseOf(each) === serverDatabaseOf(chosen)))
+  if (chosen !== undefined || home === undefined) return chosen?.name ?? null
+  const names = candidates.map(({ name }) => name).join(', ')
   throw new HeadraceError(
     'app-invalid',
-    `home must be one of the app's SQLite databases, or its only PostgreSQL database${candidates.length === 0 ? '. The app has neither, so omit home' : ` (${candidates.join(', ')})`}.`,
+    files.length > 0
+      ? `home must be one of the app's SQLite databases (${names}), because an app with a SQLite file runs on one machine.`
+      : `home must be a PostgreSQL database${names === '' ? '. Add one for this purpose, or omit home' : ` (${names})`}.`,
   )
 }
 
-/** Returns true if all handles refer to the same PostgreSQL database, even if the handles have different names. */
-function isOnePostgres(databases: readonly DatabaseHandle[]): boolean {
-  return new Set(databases.map(serverDatabaseOf)).size === 1 && databases.every(({ engine }) => engine === 'postgres')
-}
-
-/**
- * Returns a value that is the same for all handles that refer to one database on a server. A handle without a URL
- * counts as a separate database.
- */
-export function serverDatabaseOf(handle: DatabaseHandle): unknown {
-  const { url, pool, address } = handle.options
-  return url ?? pool ?? address ?? handle
+/** Throws unless the handles, which refer to one PostgreSQL database, expect Headrace's tables in the same schema. */
+function checkSameSchema(handles: readonly DatabaseHandle[]): void {
+  if (new Set(handles.map(({ options }) => options['headraceSchema'])).size === 1) return
+  const names = handles.map(({ name }) => name).join(' and ')
+  throw new HeadraceError('app-invalid', `${names} are the same PostgreSQL database. Give them the same headraceSchema.`)
 }
 
 /** Converts the app's `queue` option into the `queue` and `log` fields of a `Definition`. Throws 'option-invalid'. */

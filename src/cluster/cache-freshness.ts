@@ -2,6 +2,9 @@
  * Keeps the cached query results of a node up to date with home. Before the node returns a cached result, it reads from
  * home which results later batches have invalidated. One read serves all queries that arrived before the read was sent.
  *
+ * A batch over several databases commits in home before the other databases show it. Until they do, every read of the
+ * invalidations includes that batch's keys (`home/postgres/unfinished-batches.ts`).
+ *
  * The owner reads the invalidations only once, after it takes over. From then on it drops the results that its own
  * batches invalidate. This is safe as long as the node is certain that it is still the owner. Other nodes take over
  * only after the owner has sent no heartbeat for longer than `ownershipCertainMs`.

@@ -9,6 +9,7 @@ interface NodeState {
   readonly draining?: boolean
   readonly fit?: boolean
   readonly commands?: readonly string[]
+  readonly servers?: readonly string[]
   /** The age of the node's last heartbeat in milliseconds, as measured by node 'b'. */
   readonly silentMs?: number
 }
@@ -33,8 +34,8 @@ function situationOf({
 }: Case): ElectionState {
   const nodes = Object.entries({ a, b, c }).flatMap(([name, state], index) => {
     if (state === null) return []
-    const { joined = index, draining = false, fit = true, commands = [], silentMs = 0 } = state
-    const about = { host: '127.0.0.1', port: 1, url: null, version: '0', commands, seen: 0, fit }
+    const { joined = index, draining = false, fit = true, commands = [], servers = [], silentMs = 0 } = state
+    const about = { host: '127.0.0.1', port: 1, url: null, version: '0', commands, servers, seen: 0, fit }
     return [{ name, joined, beat: 0, draining, about, silentMs }]
   })
   let now = 0
@@ -116,6 +117,7 @@ describe('hasNewerCommands', () => {
   it.each<[boolean, string, Case]>([
     [true, 'it has joined later, with a command that the owner lacks', { a: old, b: extended }],
     [false, 'it has joined earlier, with a command that the owner lacks', { a: { ...old, joined: 9 }, b: extended }],
+    [true, 'it has joined later, with a database that the owner lacks', { a: old, b: { ...old, servers: ['wallet'] } }],
     [false, 'it has the same commands as the owner', { a: old, b: old }],
     [false, 'it has fewer commands than the owner', { a: extended, b: old }],
     [false, 'it drains', { a: old, b: { ...extended, draining: true } }],

@@ -75,14 +75,18 @@ export function successorOf({
 }
 
 /**
- * Returns true if this node joined later than the owner and defines commands that the owner does not define. This node
+ * Returns true if this node joined later than the owner and has commands or databases that the owner lacks. This node
  * then runs the newer version of the app, and should become the owner.
  */
 export function hasNewerCommands({ self, clusterState }: Pick<ElectionState, 'self' | 'clusterState'>): boolean {
   const find = (nodeName: string | undefined): NodeRow | undefined => clusterState.nodes.find(({ name }) => name === nodeName)
   const [ownNode, owner] = [find(self), find(clusterState.ownership?.node)]
   if (ownNode === undefined || owner === undefined || ownNode === owner || ownNode.draining || ownNode.joined < owner.joined) return false
-  const namesOf = ({ about }: NodeRow): string[] => [...about.commands, ...(about.internal ?? [])]
+  const namesOf = ({ about }: NodeRow): string[] => [
+    ...about.commands,
+    ...(about.internal ?? []),
+    ...(about.servers ?? []).map((server) => `database ${server}`),
+  ]
   const known = new Set(namesOf(owner))
   return namesOf(ownNode).some((command) => !known.has(command))
 }

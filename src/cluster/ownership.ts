@@ -32,6 +32,7 @@ import { HeartbeatLoop } from './heartbeat-loop.ts'
 import { repeatUntilFresh, type Moment } from './home-response-age.ts'
 import { Eligibility, probeQueue, checkPrerequisites } from './owner-eligibility.ts'
 import type { CacheFreshness } from './cache-freshness.ts'
+import { DatabaseReachability } from './database-reachability.ts'
 import { listenForPeers } from './peers.ts'
 import { PeerChallenge } from './peer-challenge.ts'
 import { NodeReadiness } from './readiness.ts'
@@ -49,7 +50,7 @@ const openMsMax = 1_000
 const closeMsMax = 500
 
 /** The error codes that mean that another node took over before this node had finished its own takeover. */
-const overtakenCodes: ReadonlySet<string> = new Set(['home-taken', 'fenced'])
+const overtakenCodes: ReadonlySet<string> = new Set(['home-taken', 'fenced', 'epoch-outdated'])
 
 export interface OwnershipDependencies
   extends Omit<OpenOwnerOptions, 'openHome' | 'openQueries' | 'failed' | 'hasOtherNodes' | 'checkOwnership'> {
@@ -89,6 +90,7 @@ export class OwnershipController {
   /** The grace period for stopping. This lifetime closes `stopTimeoutMs` after the node began to stop. */
   readonly #stopGracePeriod = new Lifetime()
   readonly #eligibility: Eligibility
+  readonly #reachability: DatabaseReachability
   readonly #readiness: NodeReadiness
   /**
    * Measures how long ago the last owner released home, by tracking when a value last changed. The value is that
@@ -101,6 +103,7 @@ export class OwnershipController {
     this.#pending = pending
     this.#standby = new StandbyLink(dependencies.name, pending, () => this.heartbeats)
     this.#eligibility = new Eligibility(() => checkPrerequisites(dependencies.home, dependencies.definition, this.#lifetime))
+    this.#reachability = new DatabaseReachability(dependencies.home)
     this.#readiness = new NodeReadiness({
       self: dependencies.name,
       heartbeatError: () => this.heartbeats.lastError,
@@ -164,7 +167,7 @@ export class OwnershipController {
   }
 
   #nodeInfo(port: number): NodeInfo {
-    const { host, version, definition, freshness } = this.#dependencies
+    const { home, host, version, definition, freshness } = this.#dependencies
     const fit = this.role !== 'standby' || this.#eligibility.isEligible
     const { client } = this.#standby
     const sends = this.#pending.size > 0 || (client !== null && (this.role === 'changing' || client.hasUnreadCalls))
@@ -172,6 +175,7 @@ export class OwnershipController {
     const internal = [...definition.commands.values()].filter(isInternal).map(({ name }) => name)
     const names = { commands, queries: [...definition.queries.keys()], ...(internal.length > 0 && { internal }) }
     const problem = this.#readiness.localProblem
+    const unavailable = this.owner?.unavailableDatabases ?? []
     return {
       host,
       port,
@@ -179,6 +183,8 @@ export class OwnershipController {
       ...this.#peerChallenge.nodeInfoFields,
       version,
       ...names,
+      ...(home.servers.length > 0 && { servers: home.servers }),
+      ...(unavailable.length > 0 && { unavailable }),
       seen: freshness.knownBatch,
       fit,
       sends,
@@ -197,6 +203,7 @@ export class OwnershipController {
       const mayOwn = isEligible || (hasCooledDown && this.successor === null)
       if (this.#shouldTakeOver(false) && mayOwn) this.#startTransition(() => this.#takeOver(false))
       else if (!isEligible || this.#shouldRequestOwnership) detach(this.#prepareForOwnership())
+      else if (home.servers.length > 0) detach(this.#requestIfBetterConnected(clusterState).catch(ignoreError))
       return
     }
     // Ignore a late response to a heartbeat that was sent before this node became the owner.
@@ -236,6 +243,15 @@ export class OwnershipController {
     } catch (error) {
       if (isEligible && this.role === 'standby' && !this.#lifetime.isClosed) this.#warn(error)
     }
+  }
+
+  /** Requests ownership if this node reaches a database that the owner cannot reach. */
+  async #requestIfBetterConnected(clusterState: ClusterState): Promise<void> {
+    const { name, home } = this.#dependencies
+    if (!(await this.#reachability.shouldRequest(clusterState)) || this.role !== 'standby' || this.#lifetime.isClosed) return
+    const { ownership, nodes } = this.heartbeats.clusterState
+    const isSameOwner = ownership?.owner === clusterState.ownership?.owner && ownership?.successor === null
+    if (isSameOwner && nodes.some((node) => node.name === name && !node.draining)) await home.proposeSuccessor(name)
   }
 
   #warn(error: unknown): void {

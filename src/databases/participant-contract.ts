@@ -213,6 +213,8 @@ export interface Participant {
   marker(gid: string): Promise<BranchEnd | null>
   /** Returns the subset of `gids` that have a 'committed' marker. */
   marked?(gids: readonly string[]): Promise<string[]>
+  /** Returns up to `limit` gids that start with `prefix` and have a 'committed' marker. */
+  markers?(prefix: string, limit: number): Promise<string[]>
   /**
    * Determines the final result of a branch that is not prepared, by inserting an 'aborted' marker unless the branch
    * has already written its marker. If a session still holds the lock on the marker, throws 'sql-busy' after a timeout,
@@ -251,10 +253,15 @@ export interface Participant {
    * Raises the epochs of partitions, so that older owners are refused from then on. Waits for the branches that have
    * locked these epochs. Throws 'epoch-outdated' if a stored epoch is higher.
    *
-   * Set `olderAreDead` if no older owner of the deployment can still be running. The sessions that such an owner left
-   * on the server are then terminated, if the account is allowed to do so.
+   * Set `olderAreDead` if no older owner of the deployment can still commit. The sessions that such an owner left on
+   * the server are then terminated, if the account is allowed to do so.
    */
   raiseEpochs(epochs: readonly PartitionEpoch[], olderAreDead?: boolean): Promise<void>
+  /**
+   * Terminates the sessions of the deployment's owners with a lower epoch, as far as the account is allowed to. Their
+   * open branches are rolled back, and their prepared branches stay prepared.
+   */
+  terminateOlderOwners?(epoch: PartitionEpoch): Promise<void>
 
   /**
    * Returns the SQL that creates or upgrades Headrace's tables in this database, followed by the user's `schema`. The
@@ -266,7 +273,7 @@ export interface Participant {
   move?(schema: string): Promise<string[]>
   /**
    * Checks connectivity, privileges, settings and tables, to report problems before they cause failures. Errors come
-   * first in the result. Set `asHome` if this is the app's only database, and therefore its home.
+   * first in the result. Set `asHome` if this database is the app's home.
    */
   check(asHome?: boolean): Promise<Finding[]>
   /**

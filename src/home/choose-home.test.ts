@@ -139,11 +139,15 @@ describe('an app without the home option', () => {
       expect(warnings).toEqual([expect.stringContaining("Database 'left' has lost")])
     })
 
-    test('keeps a home in PostgreSQL, and refuses to start with a second database', async () => {
+    test('keeps a home in PostgreSQL when a server is added, and refuses to start with a SQLite file', async () => {
       const [dataDir, left] = [newFolder(), await server('left')]
       for (const id of ['one', 'two']) await send(dataDir, [left], id)
-      await expect(send(dataDir, [left, await server('right')], 'two')).rejects.toThrow("the app's home is inside it")
-      expect(await send(dataDir, [left], 'two')).toBe(2)
+      const both = [await server('right'), left]
+      const refused = postgres('left', { url: String(left.options['url']).replace(/\/\/[^@]*@/, '//nobody@') })
+      await expect(send(dataDir, [both[0] as DatabaseHandle, refused], 'two')).rejects.toMatchObject({ code: 'engine-refused' })
+      expect([await send(dataDir, both, 'two'), homes(dataDir)]).toEqual([2, []])
+      expect(await send(dataDir, both, 'three')).toBeGreaterThan(2)
+      await expect(send(dataDir, [left, 'a'], 'two')).rejects.toMatchObject({ code: 'database-claimed' })
     })
   })
 })

@@ -12,7 +12,7 @@ import { existsSync } from 'node:fs'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { serversBelongTo } from './servers/database-ownership.ts'
 import type { HomeOptions } from './contract.ts'
-import { filesOf, homeFileOf, homeServerOf } from './file-locations.ts'
+import { filesOf, homeFileOf, homeServerOf, isOnServer } from './file-locations.ts'
 import { checkIntegrity } from './sqlite/integrity-check.ts'
 import { type HomeSummary, readHomeSummary } from './sqlite/read-only-home.ts'
 import { isBeingReplaced } from './sqlite/backup/atomic-replace.ts'
@@ -31,19 +31,29 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
   const atDefaultPath = files.find((each) => each.path === path)
   if (atDefaultPath !== undefined) return atDefaultPath.name
   if (files.some(({ summary }) => summary !== null) || isBeingReplaced(path)) return null
-  const own = readHomeSummary(path)
+  const own = readHomeSummary(path, true)
+  // The file's home has moved to PostgreSQL. If the app has no home there, opening the file reports the remedy.
+  if (own?.move != null) return options.home ?? existingServerHome(options)
   // An unreadable file may be this app's home. Run the startup integrity check, which reports what is wrong with the file.
   if (own === null && existsSync(path)) checkIntegrity(file, true).reader?.close()
-  if (own?.isHome !== true) return options.home
-  if (await isOurs(own, options)) return null
+  if (own?.isHome === true && (await isOurs(own, options))) return null
+  const chosen = options.home ?? (await existingServerHome(options))
+  if (own?.isHome !== true) return chosen
   // The home file in the data directory could not be proven to belong to this app. Use it anyway if the app has no other default
   // home and the file lists one of the app's database names. This covers an app that was renamed or moved to new servers.
-  if (options.home !== null || options.databases.some(({ name }) => own.databases.includes(name))) return options.home
+  if (chosen !== null || options.databases.some(({ name }) => own.databases.includes(name))) return chosen
   throw new HeadraceError(
     'data-diverged',
     `${path} is the home of another app (its databases: ${own.databases.join(', ') || 'no others'}). Give this app a data directory of its own${files.length === 0 ? '' : ', or specify one of its files as home'}. Nothing was changed.`,
     { details: { path } },
   )
+}
+
+/** Returns the name of the PostgreSQL database that was the app's home before the app got a further database, or null. */
+async function existingServerHome(options: HomeOptions): Promise<string | null> {
+  const candidates = options.databases.filter(isOnServer).filter(({ engine }) => engine === 'postgres')
+  if (candidates.length === 0 || filesOf(options).length > 0) return null
+  return (await import('./postgres/find-home.ts')).findPostgresHome(candidates, options)
 }
 
 async function isOurs({ identity, isUsed, databases, claims }: HomeSummary, options: HomeOptions): Promise<boolean> {

@@ -38,6 +38,10 @@ export interface NodeInfo {
   readonly internal?: readonly string[]
   /** The names of the queries that the node's app defines. Nodes of version 0.2.0 omit this field. */
   readonly queries?: readonly string[]
+  /** The names of the app's databases other than home. Omitted if there are none. */
+  readonly servers?: readonly string[]
+  /** The names of the databases other than home that this node, as the owner, cannot write to. Omitted if there are none. */
+  readonly unavailable?: readonly string[]
   /** The number of the last batch whose invalidations the node's cache has received. */
   readonly seen: number
   /** True if the node, as far as it knows, is able to act as the owner of home. */
@@ -163,6 +167,8 @@ export interface SharedHome {
   readonly host: string
   /** How many times the heartbeat connection to home has timed out. Connections that were opened before the latest timeout may be dead. */
   readonly timeoutCount: number
+  /** The names of the app's databases other than home. */
+  readonly servers: readonly string[]
   /** Adds this node to the node list. Throws 'node-name-taken' if a live node already has the same name. */
   join(info: NodeInfo): Promise<void>
   /** Writes this node's heartbeat and returns the state of the cluster. Joins again if other nodes have removed this node as dead. */
@@ -176,6 +182,8 @@ export interface SharedHome {
   open(options: HomeOptions, observed: ClusterState): Promise<Home>
   /** Checks whether this node could open home, without changing anything. Throws the reason if it could not. */
   probe(): Promise<void>
+  /** Like `probe`, for the app's databases other than home. */
+  probeServers(): Promise<void>
   /** Returns how many more connections the database server would allow the app to open. The check needs no extra connection. */
   connectionsLeft(): Promise<number>
   /** Names the node that should become the next owner. The current owner then hands home over to that node. */

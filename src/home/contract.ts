@@ -13,6 +13,7 @@ import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contra
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
 import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
 import type { HealthProbe } from '../std/async/health-probe.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
 import type { FollowUpChanges, FollowUpOrigin, FollowUpStore } from './follow-up-contract.ts'
 import type { EntrySearch, OutcomeSearch, OutcomeSummary, SearchPage } from './history-contract.ts'
 
@@ -271,7 +272,8 @@ export interface Batch {
   releaseSavepoint(): Promise<void>
   /**
    * Commits the batch, and resolves when the commit in home is durable. If the promise rejects, nothing was written.
-   * The exception is 'storage-failed', after which only the next start can determine whether the batch committed.
+   * The exceptions are 'storage-failed' and 'fenced', after which only the next owner can determine whether the batch
+   * committed.
    *
    * If an earlier database call failed and was not rolled back to a savepoint, the commit fails with that call's error.
    */
@@ -359,6 +361,19 @@ export interface ServerHealth {
   probeOnce(mayWrite: boolean): Promise<void>
 }
 
+/** A batch that an earlier owner has decided, and that may not be visible in all of its databases yet. */
+export interface InheritedBatch {
+  readonly gid: string
+  /** The databases in which the batch may not be visible yet. */
+  readonly databases: readonly string[]
+  /** The ids of the commands whose outcomes must not be reported before the batch is visible. */
+  readonly ids: readonly string[]
+  /** The keys of the cached query results that the batch invalidates. Null stands for all keys. */
+  readonly stale: readonly string[] | null
+  /** Resolves with true when the batch is visible in every database, or with false if home closes first. */
+  readonly ended: Promise<boolean>
+}
+
 /** The searches for operators (see history-contract.ts). */
 export interface HistoryStore {
   /**
@@ -387,6 +402,8 @@ export interface Home {
   readonly lastAttempted: Entry | null
   readonly followUps: FollowUpStore
   readonly history: HistoryStore
+  /** The batches of earlier owners that are not visible yet. Only a shared home opens while a database is unavailable. */
+  readonly inherited?: readonly InheritedBatch[]
 
   /**
    * Persists commands in the given order. Skips and returns the commands whose id home already has. Suspects are parked
@@ -533,17 +550,26 @@ export interface DecidingBatch extends Batch {
   commit(record: BatchRecord, decisions?: BatchDecisions): Promise<Committed>
 }
 
-/** Returns the decision rows that a commit adds to home, given the number of the batch. */
+/** Returns the rows that a commit adds to home's decisions, given the number of the batch. The first row is the decision to commit. */
 export type BatchDecisions = (batch: number) => readonly Decision[]
 
 /** A home whose commits can also store the commit decision of a distributed transaction on database servers. */
 export interface DecidingHome extends Home {
-  begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch>
+  begin(databases: readonly string[], ids: readonly string[], mayDefer?: boolean): Promise<DecidingBatch>
   /** The unique id of this home. It is generated when home is created, and never changes. */
   readonly identity: string
-  /** The epoch of this owner. It is higher than the epoch of every previous owner. */
+  /** The epoch under which this owner writes to the servers. It never changes, and is higher than that of every previous owner. */
   readonly epoch: number
   readonly decisions: DecisionLog
+  /** Reports that the batch with this gid is visible in every database. Only a shared home has this method and the next two. */
+  markFinished?(gid: string): void
+  /** Reports that all batches of earlier owners are visible in this database. */
+  markRecovered?(database: string): void
+  /**
+   * Called when a server has refused this owner's epoch. Either a newer owner exists, or home has lost takeovers. Makes
+   * all later calls fail with 'fenced', after ensuring that the next owner's epoch is high enough. Never rejects.
+   */
+  stopAsOutdated?(refusal: HeadraceError): Promise<void>
 }
 
 /** The options for opening home and the app's databases. */

@@ -1,5 +1,6 @@
 /** Resolves the paths of an app's SQLite files, and determines which database is home. */
 import { join, resolve } from 'node:path'
+import { serverDatabaseOf } from '../databases/server-database.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import type { SqliteOptions } from '../databases/sqlite/database.ts'
@@ -23,6 +24,12 @@ export function serverNamesOf({ databases }: Pick<DataLocation, 'databases'>): s
 /** Returns the handle of the home database if it is on a server, or undefined if home is a SQLite file. */
 export function homeServerOf({ home, databases }: Omit<DataLocation, 'dataDir'>): ParticipantHandle | undefined {
   return databases.filter(isOnServer).find(({ name }) => name === home)
+}
+
+/** Returns the databases on servers that commit in two phases. These are all except home, which may have several handles. */
+export function otherServersOf(location: Omit<DataLocation, 'dataDir'>): ParticipantHandle[] {
+  const home = homeServerOf(location)
+  return location.databases.filter(isOnServer).filter((each) => home === undefined || serverDatabaseOf(each) !== serverDatabaseOf(home))
 }
 
 export function fileOf(handle: DatabaseHandle, dataDir: string): FileOptions {

@@ -4,11 +4,11 @@ import { resolve } from 'node:path'
 import { publish } from '../std/diagnostics.ts'
 import { chooseHome } from './choose-home.ts'
 import type { DecidingHome, Home, HomeOptions, OpenHome } from './contract.ts'
-import { appFilesOf, filesOf, homeFileOf, homeServerOf, isOnServer, serverNamesOf } from './file-locations.ts'
+import { appFilesOf, filesOf, homeFileOf, homeServerOf, otherServersOf, serverNamesOf } from './file-locations.ts'
 import type { LastBatchStore, NodeIdentity, SharedHome } from './cluster-contract.ts'
 import { readHomeSummary } from './sqlite/read-only-home.ts'
 import { openSqliteHome } from './sqlite/start.ts'
-import { withServers } from './servers/two-phase-batch.ts'
+import { withServers } from './servers/with-servers.ts'
 
 export interface FindHomeOptions {
   /** True if the app's definition specifies its home explicitly. */
@@ -27,7 +27,7 @@ export async function findHome(options: HomeOptions, { named, commands, outcomes
   const mayHaveJournal = (existsSync(path) || existsSync(`${path}-wal`)) && !filesOf(options).some((file) => file.path === path)
   const hasJournal = mayHaveJournal && (await (await import('./journal/app-ownership-check.ts')).hasJournal(options, commands))
   // By default, import the journal (the state file of version 0.1.0) into a home in a SQLite file. With a home in PostgreSQL, the
-  // app could not use any other database, and no other app could use that database.
+  // app could not use a SQLite file, and no other app could use that database.
   const defaultHome = hasJournal && homeServerOf(options) !== undefined ? null : options.home
   const home = named ? options.home : await chooseHome({ ...options, home: defaultHome })
   if (hasJournal) await (await import('./journal/import.ts')).importJournal({ ...options, home }, outcomesMax)
@@ -42,15 +42,13 @@ export function firstOutcomesMax(options: HomeOptions): number | null {
 export const openHome: OpenHome = async (options) => {
   const startedAt = performance.now()
   const handle = homeServerOf(options)
-  if (handle !== undefined) {
-    // Import lazily, so that apps without PostgreSQL do not load this module.
-    const { openPostgresHome } = await import('./postgres/start.ts')
-    return reportRecovery(await openPostgresHome(options, handle), options.app, startedAt)
-  }
-  const home = await openHomeWithoutServers(options)
+  // Import lazily, so that apps without PostgreSQL do not load this module.
+  const home =
+    handle === undefined
+      ? await openHomeWithoutServers(options)
+      : await (await import('./postgres/start.ts')).openPostgresHome(options, handle)
   await reportRecovery(home, options.app, startedAt)
-  const servers = options.databases.filter(isOnServer)
-  return servers.length === 0 ? home : withServers(home, servers, options)
+  return withServers(home, otherServersOf(options), options)
 }
 
 /** Connects to a home that several nodes can share. Returns null if home is a SQLite file, which supports only one node. */
@@ -61,7 +59,7 @@ export async function shareHome(options: HomeOptions, identity: NodeIdentity, la
   return sharePostgresHome(options, handle, identity, lastBatchStore)
 }
 
-async function reportRecovery<T extends Home>(home: T, app: string, startedAt: number): Promise<T> {
+async function reportRecovery(home: Home, app: string, startedAt: number): Promise<void> {
   const { waiting } = await home.counts().catch(async (error: unknown) => {
     // Close home here, because the caller never gets a reference to it. Ignore errors from closing, because the original error is
     // more informative.
@@ -69,7 +67,6 @@ async function reportRecovery<T extends Home>(home: T, app: string, startedAt: n
     throw error
   })
   publish('headrace:recovery', () => ({ app, queued: waiting, redone: home.redone, ms: performance.now() - startedAt }))
-  return home
 }
 
 /** Opens home and the app's SQLite files, but not the app's databases on servers. */

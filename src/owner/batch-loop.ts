@@ -49,6 +49,12 @@ import type { TenantCounts } from './admission/tenant-command-counts.ts'
 import { ConstraintViolations } from './failures/constraint-violations.ts'
 import { nextAppend, type Backlog } from './backlog/backlog.ts'
 
+/**
+ * How long after its commit a batch that is not visible yet can delay the handover of a shared home, in milliseconds.
+ * The next owner inherits the batch.
+ */
+const handoverWaitMsMax = 1_000
+
 export interface LoopDependencies {
   readonly definition: Definition
   readonly home: Home
@@ -222,7 +228,7 @@ export class Loop {
     return this.betweenBatches(async () => {
       const prepared = followUps.prepareAppend(entries)
       const known = await this.#appendEntries(entries, prepared?.changes)
-      prepared?.committed(null)
+      prepared?.committed()
       return known
     })
   }
@@ -282,7 +288,7 @@ export class Loop {
     this.#dependencies.stalls.workStarted('begin', 0)
     try {
       await this.betweenBatches(async () => {
-        const { followUps, committed } = await applyBatch(this.#context, {
+        const { followUps } = await applyBatch(this.#context, {
           ready: [],
           keyBlocked: [],
           toPostpone: [],
@@ -290,7 +296,7 @@ export class Loop {
           snapshots: new Map(),
           beforeHandlers: () => undefined,
         })
-        followUps?.committed(committed.visible)
+        followUps?.committed()
       })
     } catch (error) {
       if (!isOutage(error)) throw error
@@ -329,7 +335,7 @@ export class Loop {
   }
 
   async #committed(result: BatchResult, ms: number): Promise<void> {
-    const { definition, backlog, queries, queues, writeHealth } = this.#dependencies
+    const { definition, home, backlog, queries, queues, writeHealth } = this.#dependencies
     const { visible } = result.committed
     this.#dependencies.stalls.recordCommit(result)
     this.#dependencies.stalls.recordCommitTime(result.times.commitMs)
@@ -344,7 +350,8 @@ export class Loop {
     // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in every
     // database.
     const fresh = visible?.then(() => queries.invalidate(result.invalidated)) ?? null
-    result.followUps?.committed(fresh)
+    if (fresh !== null) this.#dependencies.followUps.performs.holdUntilVisible(outcomesAwaitingVisibility(result), fresh)
+    result.followUps?.committed()
     if (result.events > 0) queues.relay.wake()
     reportBatch(definition.name, result, ms)
     this.#sendReplies(replies)
@@ -352,7 +359,8 @@ export class Loop {
     const revealed = fresh.then(() => {
       for (const outcome of outcomesAwaitingVisibility(result)) backlog.callers.reveal(outcome)
     })
-    detach(this.#lifetime.track(revealed))
+    detach(revealed)
+    detach(this.#lifetime.track<unknown>(home.shared ? withTimeout(revealed, handoverWaitMsMax) : revealed))
   }
 
   /**

@@ -4,6 +4,7 @@ import type { ConnectOptions, ParticipantHandle } from '../databases/participant
 import type { Home, HomeOptions, OpenHome } from '../home/contract.ts'
 import { unavailableMsMax, type PreviousOwner } from '../link/contract.ts'
 import { commandTopic } from '../command-log/contract.ts'
+import { withholdInherited } from './inherited-batches.ts'
 import { Owner, type OwnerDependencies } from './owner.ts'
 import type { Queries } from './queries/query-service.ts'
 import { openQueues } from './command-queue/open.ts'
@@ -90,6 +91,8 @@ export async function openOwner({
   const { options: limits, commands } = definition
   const home = await openHome(homeOptions({ definition, dataDir, leaveQueue, stopping, previousOwner }))
   try {
+    // Read these first. A batch that becomes visible later may do so after the cache has received its invalidations.
+    const { inherited = [] } = home
     const queries = await openQueries()
     await markSuspects(home, previousOwner, limits.batchCommandsMax, limits.batchBytesMax)
     const counts = await home.counts()
@@ -97,6 +100,7 @@ export async function openOwner({
     const isFirst = previousOwner === null && !hasOtherNodes
     const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, counts, blocked, tookOver: !isFirst })
     const followUps = await FollowUps.open({ ...dependencies, home, backlog, ask: (message) => queries.run(message, undefined) })
+    for (const batch of inherited) await withholdInherited(batch, { home, queries, callers: backlog.callers, performs: followUps.performs })
     const queues = await openQueues(
       { definition, backlog, home, checkOwnership: dependencies.checkOwnership, watch: dependencies.watch?.queue },
       isFirst,

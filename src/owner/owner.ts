@@ -197,6 +197,7 @@ export class Owner implements Link {
     this.#capacityMonitor = capacityMonitor
     const healthChecks = new HealthChecks({
       databases: definition.databases,
+      homeName: definition.home,
       commands: definition.commands,
       costHistory,
       home,
@@ -329,6 +330,11 @@ export class Owner implements Link {
   get problem(): string | null {
     if (this.#state !== 'ready') return null
     return this.#writeHealth.reason ?? this.#dependencies.queues.commands?.problem?.reason ?? this.#exhaustedLimits.reason
+  }
+
+  /** The names of the databases other than home that have been unavailable for a sustained period. */
+  get unavailableDatabases(): string[] {
+    return this.#writeHealth.unavailableServers.map(({ name }) => name)
   }
 
   get readiness(): Readiness {

@@ -81,6 +81,16 @@ export const journalCrashPointNames = [
 
 export type JournalCrashPointName = (typeof journalCrashPointNames)[number]
 
+/** The crash points while `headrace migrate` moves a home from its file to PostgreSQL. */
+export const moveCrashPointNames = [
+  'move.after-claim',
+  'move.between-pages',
+  'move.before-close',
+  'move.after-close',
+  'move.before-decision',
+  'move.after-decision',
+] as const
+
 /** The crash points in sagas, TCC and three-phase commit. */
 export const sagaCrashPointNames = [
   'saga.before-start',
@@ -110,6 +120,7 @@ type AnyCrashPointName =
   | OwnerCrashPointName
   | CopyCrashPointName
   | JournalCrashPointName
+  | (typeof moveCrashPointNames)[number]
 
 export function crashPoint(name: AnyCrashPointName): void {
   if (name !== wantedName) return

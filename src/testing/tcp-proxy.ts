@@ -7,12 +7,28 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 
 type Direction = 'up' | 'down'
 
+interface Pair {
+  readonly client: Socket
+  readonly target: Socket
+}
+
+/** A chunk of data that the proxy is about to forward. */
+interface Piece {
+  readonly data: Buffer
+  readonly direction: 'up' | 'down'
+  /** The same object for all chunks of one connection. */
+  readonly connection: object
+  /** Holds back this chunk and all further traffic of its connection until `heal()`. Other connections continue. */
+  hold(): void
+}
+
 export class TcpProxy {
   readonly #server: Server
-  readonly #pairs = new Set<{ readonly client: Socket; readonly target: Socket }>()
+  readonly #pairs = new Set<Pair>()
   readonly #blackholed = new WeakSet<object>()
   readonly #heldDirections = new Set<Direction>()
-  #beforeChunk: (() => unknown) | null = null
+  readonly #heldPairs = new Set<Pair>()
+  #beforeChunk: ((piece: Piece) => unknown) | null = null
   #targetPort: number
   #refusing = false
 
@@ -82,7 +98,7 @@ export class TcpProxy {
    * Calls `step` before each chunk of data is forwarded, in either direction. A fault that `step` injects already
    * applies to that chunk. Returns a function that removes the hook.
    */
-  beforeEachPiece(step: () => unknown): () => void {
+  beforeEachPiece(step: (piece: Piece) => unknown): () => void {
     this.#beforeChunk = step
     return () => {
       this.#beforeChunk = null
@@ -91,6 +107,7 @@ export class TcpProxy {
 
   heal(): void {
     this.#heldDirections.clear()
+    this.#heldPairs.clear()
     this.#refusing = false
     this.#updateFlow()
   }
@@ -114,15 +131,24 @@ export class TcpProxy {
       socket.on('error', () => this.#updateFlow())
       socket.on('close', () => this.#updateFlow())
     }
-    client.on('data', (chunk) => this.#send(chunk, client, target, 'up'))
-    target.on('data', (chunk) => this.#send(chunk, target, client, 'down'))
+    client.on('data', (chunk) => this.#send(chunk, pair, 'up'))
+    target.on('data', (chunk) => this.#send(chunk, pair, 'down'))
     this.#updateFlow()
   }
 
-  #send(chunk: Buffer, from: Socket, to: Socket, direction: Direction): void {
-    this.#beforeChunk?.()
-    if (from.destroyed || !this.#heldDirections.has(direction)) to.write(chunk)
-    else from.unshift(chunk)
+  #send(data: Buffer, pair: Pair, direction: Direction): void {
+    const [from, to] = direction === 'up' ? [pair.client, pair.target] : [pair.target, pair.client]
+    const hold = (): void => {
+      this.#heldPairs.add(pair)
+      this.#updateFlow()
+    }
+    this.#beforeChunk?.({ data, direction, connection: pair, hold })
+    if (from.destroyed || !this.#isHeld(pair, direction)) to.write(data)
+    else from.unshift(data)
+  }
+
+  #isHeld(pair: Pair, direction: Direction): boolean {
+    return this.#heldDirections.has(direction) || this.#heldPairs.has(pair)
   }
 
   #updateFlow(): void {
@@ -135,18 +161,15 @@ export class TcpProxy {
         continue
       }
       // While the proxy holds back the traffic in one direction, it does not forward the closing of a connection in that direction either.
-      if (
-        (client.destroyed && (target.destroyed || !this.#heldDirections.has('up'))) ||
-        (target.destroyed && !this.#heldDirections.has('down'))
-      ) {
+      if ((client.destroyed && (target.destroyed || !this.#isHeld(pair, 'up'))) || (target.destroyed && !this.#isHeld(pair, 'down'))) {
         this.#pairs.delete(pair)
         client.destroy()
         target.destroy()
         continue
       }
-      if (this.#heldDirections.has('up')) client.pause()
+      if (this.#isHeld(pair, 'up')) client.pause()
       else client.resume()
-      if (this.#heldDirections.has('down')) target.pause()
+      if (this.#isHeld(pair, 'down')) target.pause()
       else target.resume()
     }
   }

@@ -43,6 +43,8 @@ export interface CliProcess {
    * process exits before printing that line.
    */
   line(pattern: RegExp, nth?: number): Promise<string>
+  /** Returns what the process has written so far: its standard output, and then its standard error. */
+  output(): string
 }
 
 /** Starts `headrace …` without waiting for it to exit. */
@@ -76,6 +78,7 @@ export function spawnHeadrace(
   return {
     child,
     ended,
+    output: () => `${stdout}\n${stderr}`,
     line: (pattern, nth = 1) =>
       new Promise((resolve, reject) => {
         const checkOutput = (): void => {

@@ -1,21 +1,15 @@
 /** Injects faults into nodes that share a home, while callers write and read through all of the nodes. */
 import { once } from 'node:events'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { partsOf } from '../process/processes.ts'
 import { sampled } from '../support/sample.ts'
 import { newVirtualHost } from '../support/shared-servers.ts'
-import { Group, type GroupOptions } from './group.ts'
+import { type Group, groupForTest } from './group.ts'
 
 const missing = serverMissing('postgres')
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
-
-async function group(options: GroupOptions = {}): Promise<Group> {
-  const made = await Group.start(options)
-  onTestFinished(() => made.stop())
-  return made
-}
 
 type Fault = (of: Group) => Promise<unknown>
 
@@ -97,11 +91,11 @@ describe.skipIf(missing !== null)(
   { timeout: 300_000 },
   () => {
     it('one owner is killed, the next is frozen, and the next is cut off from home', async () => {
-      const nodes = await group()
-      const written = await nodes.write(async () => {
+      const nodes = await groupForTest()
+      await nodes.write(async () => {
         for (const what of inSequence) await ownerFaults[what](nodes)
       })
-      expect(await nodes.faults(written)).toEqual([])
+      expect(await nodes.faults()).toEqual([])
     })
 
     for (const { what, hasQueue } of sampled(otherCases, 1)) {
@@ -109,9 +103,9 @@ describe.skipIf(missing !== null)(
       it.skipIf(noBroker !== null)(
         `${hasQueue ? 'their commands come through RabbitMQ, and ' : ''}${what}${skipSuffix(noBroker)}`,
         async () => {
-          const nodes = await group(hasQueue ? { queue: await newVirtualHost() } : {})
-          const written = await nodes.write(() => ownerFaults[what](nodes))
-          expect(await nodes.faults(written)).toEqual([])
+          const nodes = await groupForTest(hasQueue ? { queue: await newVirtualHost() } : {})
+          await nodes.write(() => ownerFaults[what](nodes))
+          expect(await nodes.faults()).toEqual([])
         },
       )
     }

@@ -1,96 +1,137 @@
 /**
- * A test fixture with several nodes on one PostgreSQL server. Callers write and read through all nodes while a fault is
- * injected. At the end, these invariants must hold:
+ * A test fixture with several nodes whose home is on one PostgreSQL server. The app may have a further database, the
+ * ledger, on a second server. Callers write and read through all nodes while a fault is injected. At the end, these
+ * invariants must hold:
  *
- * - Every acknowledged command was applied exactly once, and its result matches its place in the counter's sequence.
+ * - Every acknowledged command was applied exactly once in each of its databases, and its result matches its place in
+ *   the counter's sequence. No other command was applied.
  * - No query returned a lower count than a command had already returned before the query was sent.
+ * - No transaction is left prepared.
+ * - No node has reported lost batches or a heuristic outcome.
  */
 import { fileURLToPath } from 'node:url'
-import pg from 'pg'
 import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
-import { createRandom } from '../../src/std/random.ts'
-import { testSeed } from '../../src/testing/random-seed.ts'
-import { startPostgres, type Server } from '../../src/dev-servers/test-support/servers.ts'
+import { startMariadb, startPostgres, type Server } from '../../src/dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
-import { headrace, type Node, startNode } from '../cli/headrace.ts'
+import { headrace, type Node, startNode, temporaryFolder } from '../cli/headrace.ts'
+import { type Engine, preparedIn, readServer } from '../crash/servers.ts'
 import { partsOf } from '../process/processes.ts'
-import { temporaryFolder } from '../support/apps.ts'
+import { onFinished } from '../support/concurrent.ts'
+import { Callers, type LoadOptions, pause, type Source, sourcesOf } from './callers.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
+/** The longest life of a node, in milliseconds. A group may serve a whole matrix of faults. */
+const nodeMsMax = 3_600_000
+/** How long a branch may stay prepared after the last fault has ended, in milliseconds. */
+const resolveMsMax = 30_000
+
+/** Environment variables. An empty LEDGER_URL starts a node whose app does not have the ledger yet. */
+type Environment = Readonly<Record<string, string>>
+
 export interface GroupOptions {
   /** The environment variables of each node. One node is started per entry. */
-  readonly environments?: readonly Readonly<Record<string, string>>[]
+  readonly environments?: readonly Environment[]
   /** The URL of the queue that commands pass through. */
   readonly queue?: string
   /** The path of the `headrace` main file that the nodes run, to test a different build. */
   readonly main?: string
+  /** The engine of the ledger. Without it, home is the app's only database. */
+  readonly ledger?: Engine
 }
 
-/** A node, together with the proxy through which it reaches home. Tests use the proxy to cut the connection. */
+/** A node, together with the proxies through which it reaches the servers. Tests use a proxy to cut the connection. */
 export interface GroupNode {
   readonly name: string
-  readonly environment: Readonly<Record<string, string>>
   readonly home: TcpProxy
+  /** Unused if the app has no ledger. */
+  readonly ledger: TcpProxy
+  /** A change takes effect when the node is restarted. */
+  environment: Environment
   node: Node
 }
 
-export interface WriteReport {
-  /** The result of each command, by command id. */
-  readonly results: ReadonlyMap<string, number>
-  /** The queries that returned a lower count than a command had already returned. */
-  readonly staleReads: readonly string[]
-  /** The longest time from the first attempt of a command to its result, in milliseconds. */
-  readonly worstMs: number
-  /** The attempts that were refused, or that received no response. */
-  readonly failures: readonly string[]
+/** A line of a node's log. */
+export interface LogLine {
+  readonly msg: string
+  readonly [field: string]: unknown
 }
-
-/** Each time this many results have arrived, the callers switch between sending only table commands and sending a mix of commands. */
-const resultsPerPhase = 25
-
-const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 export class Group {
   readonly server: Server
   readonly members: GroupNode[] = []
+  readonly callers = new Callers(this.members)
+  readonly #ledgerServer: Server | undefined
   readonly #options: GroupOptions
+  readonly #folder = temporaryFolder()
+  /** All nodes that were ever started, for their logs. */
+  readonly #started: Node[] = []
 
-  private constructor(server: Server, options: GroupOptions) {
+  private constructor(server: Server, ledgerServer: Server | undefined, options: GroupOptions) {
     this.server = server
+    this.#ledgerServer = ledgerServer
     this.#options = options
   }
 
   static async start(options: GroupOptions = {}): Promise<Group> {
-    const server = await startPostgres()
-    const group = new Group(server, options)
-    const migrated = await headrace(['migrate', app], { environment: { COUNTERS_URL: server.url } })
-    if (migrated.code !== 0) throw new Error(migrated.stdout + migrated.stderr)
-    for (const [place, environment] of (options.environments ?? [{}, {}, {}]).entries()) await group.join(`node-${place + 1}`, environment)
+    const { ledger, environments = [{}, {}, {}] } = options
+    // Home stores the decisions in ordinary transactions, so it must work without prepared transactions.
+    const [server, ledgerServer] = await Promise.all([
+      startPostgres({ maxPreparedTransactions: 0 }),
+      ledger === undefined ? undefined : { postgres: startPostgres, mariadb: startMariadb }[ledger](),
+    ])
+    const group = new Group(server, ledgerServer, options)
+    try {
+      await group.migrate(environments[0])
+      for (const [place, environment] of environments.entries()) await group.join(`node-${place + 1}`, environment)
+    } catch (error) {
+      await group.stop()
+      throw error
+    }
     return group
   }
 
-  async join(name: string, environment: GroupNode['environment'] = {}): Promise<GroupNode> {
-    const home = await TcpProxy.to(this.server.port)
-    const member = { name, environment, home, node: await this.#startNode({ name, environment, home }) }
+  get ledgerServer(): Server {
+    if (this.#ledgerServer === undefined) throw new Error('This group has no ledger.')
+    return this.#ledgerServer
+  }
+
+  async migrate(environment: Environment = {}): Promise<void> {
+    const urls = { COUNTERS_URL: this.server.url, LEDGER_URL: this.#ledgerServer?.url ?? '' }
+    const migrated = await headrace(['migrate', app], { environment: { ...urls, ...environment } })
+    if (migrated.code !== 0) throw new Error(migrated.stdout + migrated.stderr)
+  }
+
+  async join(name: string, environment: Environment = {}): Promise<GroupNode> {
+    const proxies = { home: await TcpProxy.to(this.server.port), ledger: await TcpProxy.to((this.#ledgerServer ?? this.server).port) }
+    const member = { name, environment, ...proxies, node: await this.#startNode({ name, environment, ...proxies }) }
     this.members.push(member)
     return member
   }
 
-  #startNode({ name, environment, home }: Omit<GroupNode, 'node'>, port?: string): Promise<Node> {
+  async #startNode({ name, environment, home, ledger }: Omit<GroupNode, 'node'>, port?: string): Promise<Node> {
     const { queue, main } = this.#options
-    const url = this.server.url.replace(`:${this.server.port}/`, `:${home.port}/`)
+    const through = (proxy: TcpProxy, server?: Server): string => server?.url.replace(`:${server.port}/`, `:${proxy.port}/`) ?? ''
+    const urls = { COUNTERS_URL: through(home, this.server), LEDGER_URL: through(ledger, this.#ledgerServer) }
     const args = [...(port === undefined ? [] : ['--port', port]), ...(queue === undefined ? [] : ['--queue', queue])]
-    return startNode(app, temporaryFolder(), args, {
-      environment: { ...environment, COUNTERS_URL: url, HEADRACE_NODE_NAME: name },
+    // Each start gets an empty folder, because a node must need nothing from its own disk.
+    const node = await startNode(app, `${this.#folder.path}/${this.#started.length}`, args, {
+      environment: { ...urls, ...environment, HEADRACE_NODE_NAME: name },
+      timeoutMs: nodeMsMax,
       ...(main === undefined ? {} : { main }),
     })
+    this.#started.push(node)
+    return node
   }
 
   /** Restarts a node that has exited, with the same name and port. */
   async restart(member: GroupNode): Promise<void> {
     member.node = await this.#startNode(member, new URL(member.node.url).port)
+  }
+
+  without(...excluded: readonly GroupNode[]): GroupNode[] {
+    return this.members.filter((member) => !excluded.includes(member))
   }
 
   async nodes(): Promise<NodeStatus[]> {
@@ -123,97 +164,111 @@ export class Group {
     }
   }
 
+  /** Returns the name of the node that took over home last. Asks no node, because a frozen node would not respond. */
+  async ownerInHome(): Promise<string | undefined> {
+    return (await readServer<{ node: string }>(this.server.url, 'select node from headrace.headrace_home'))[0]?.node
+  }
+
   /** Returns the process ids of a node's edge, owner and reader. */
   processesOf({ node }: GroupNode): number[] {
     const pid = node.child.pid as number
     return [pid, ...partsOf(pid, 'owner'), ...partsOf(pid, 'reader')]
   }
 
-  /** Writes and reads through all nodes. Calls `injectFault` after 100 results, and stops 100 results after `injectFault` has finished. */
-  async write(injectFault: () => Promise<unknown>, { callers = 12, keys = 3 } = {}): Promise<WriteReport> {
-    const results = new Map<string, number>()
-    const known = new Map<string, number>()
-    const staleReads: string[] = []
-    const failures: string[] = []
-    const random = createRandom(testSeed)
-    let worstMs = 0
-    let isRunning = true
-    const requestUntilOk = async (path: string, options: RequestInit = {}): Promise<unknown> => {
-      for (;;) {
-        const { node, name } = random.pick(this.members)
-        try {
-          const response = await fetch(`${node.url}${path}`, { ...options, signal: AbortSignal.timeout(20_000) })
-          if (response.status === 200) return await response.json()
-          failures.push(`${name}: ${response.status} ${await response.text()}`)
-        } catch (error) {
-          failures.push(`${name}: ${String((error as Error).cause ?? error)}`)
-        }
-        await pause(20)
-      }
-    }
-    const caller = async (place: number): Promise<void> => {
-      for (let turn = 0; isRunning; turn++) {
-        const name = `key-${(place + turn) % keys}`
-        const id = `${place}-${turn}`
-        // Half of the time, all callers send table commands. A batch sends its writes together with its commit only if it
-        // consists entirely of table commands.
-        const usesTables = Math.floor(results.size / resultsPerPhase) % 2 === 0 || random.chance(0.25)
-        const startedAt = performance.now()
-        const { result } = (await requestUntilOk(`/commands/counter.${usesTables ? 'bump' : 'add'}`, {
-          method: 'POST',
-          headers: { 'content-type': 'application/json', 'idempotency-key': id },
-          body: JSON.stringify({ name }),
-        })) as { result: number }
-        worstMs = Math.max(worstMs, performance.now() - startedAt)
-        results.set(id, result)
-        known.set(name, Math.max(result, known.get(name) ?? 0))
-        const least = known.get(name) as number
-        const seen = (await requestUntilOk(`/queries/counter.count?name=${name}`)) as number
-        if (seen < least) staleReads.push(`${name}: ${seen} after ${least}`)
-      }
-    }
-    const running = Array.from({ length: callers }, (_, place) => caller(place))
-    try {
-      const more = async (): Promise<void> => {
-        for (const least = results.size + 100; results.size < least; ) await pause(20)
-      }
-      await more()
-      await injectFault()
-      await more()
-    } finally {
-      isRunning = false
-    }
-    await Promise.all(running)
-    return { results, staleReads, worstMs, failures }
+  /** Sends a signal to all processes of a node. The owner process gets the signal first. */
+  signal(member: GroupNode, signal: NodeJS.Signals): void {
+    const owners = partsOf(member.node.child.pid as number, 'owner')
+    for (const pid of new Set([...owners, ...this.processesOf(member)])) signalIfRunning(pid, signal)
+  }
+
+  /** Writes and reads through all nodes while `injectFault` runs. If the app has a ledger, most commands write to both databases. */
+  write(injectFault: () => Promise<unknown>, options: LoadOptions = {}): Promise<void> {
+    const families = this.#ledgerServer === undefined ? (['counter'] as const) : (['both', 'both', 'both', 'counter', 'ledger'] as const)
+    return this.callers.load(injectFault, { families, ...options })
+  }
+
+  /** Returns the warnings and errors that the nodes have logged so far. */
+  log(): LogLine[] {
+    const lines = this.#started.flatMap((node) => node.output().split('\n'))
+    return lines.filter((line) => /^\{.*"msg":.*\}$/.test(line)).map((line) => JSON.parse(line) as LogLine)
+  }
+
+  /** Returns the value of a counter as the ledger's server shows it. */
+  async countInLedger(key: string): Promise<number> {
+    const [row] = await readServer<{ n: string }>(this.ledgerServer.url, `select n from counter where name = '${key}'`)
+    return Number(row?.n ?? 0)
   }
 
   /**
-   * Compares the database with the results that the callers received. Returns the violated invariants, or an empty
-   * array if everything is consistent.
+   * Compares the databases with the results that the callers received. Returns the violated invariants, or an empty
+   * array if everything is consistent. Call this only when every command has its result.
    */
-  async faults({ results, staleReads }: WriteReport): Promise<string[]> {
-    const client = new pg.Client(this.server.url)
-    await client.connect()
-    const { rows } = await client.query<{ id: string; name: string; n: string; position: string }>('select * from step order by position')
-    const { rows: counters } = await client.query<{ name: string; n: string }>('select * from counter')
-    await client.end()
-    const faults = [...staleReads]
+  async faults(): Promise<string[]> {
+    const faults = [...this.callers.staleReads, ...(await this.#faultsIn('counter', this.server))]
+    if (this.#ledgerServer !== undefined) faults.push(...(await this.#faultsIn('ledger', this.#ledgerServer)), ...(await this.#inDoubt()))
+    const reports = this.log().filter((line) => 'lostTo' in line || 'ahead' in line || /heuristic/i.test(JSON.stringify(line)))
+    const defects = this.#started.flatMap((node) => node.output().match(/.*HEADRACE_(DEFECT|LOST_BATCHES).*/g) ?? [])
+    return [...faults, ...reports.map(({ msg }) => `false report: ${msg}`), ...defects]
+  }
+
+  async #faultsIn(source: Source, { url }: Server): Promise<string[]> {
+    const rows = await readServer<{ id: string; name: string; n: string }>(url, 'select * from step order by position')
+    const counters = await readServer<{ name: string; n: string }>(url, 'select * from counter')
+    const { results } = this.callers
+    const faults: string[] = []
     const last = new Map<string, number>()
-    const steps = new Map(rows.map(({ id, n }) => [id, Number(n)]))
+    const steps = new Map<string, number>()
     for (const { id, name, n } of rows) {
       const expected = (last.get(name) ?? 0) + 1
       if (Number(n) !== expected) faults.push(`step ${id} of ${name} is number ${n} in the place of ${expected}`)
+      if (!results.has(id)) faults.push(`step ${id} of ${name} was never acknowledged`)
+      if (steps.has(id)) faults.push(`step ${id} of ${name} was applied twice`)
+      steps.set(id, Number(n))
       last.set(name, Number(n))
     }
     for (const { name, n } of counters) if (Number(n) !== last.get(name)) faults.push(`${name} is ${n} after ${last.get(name)} steps`)
-    for (const [id, n] of results) if (steps.get(id) !== n) faults.push(`${id} was answered with ${n}, and is ${steps.get(id)}`)
-    return faults
+    for (const [id, { key, n }] of results)
+      if (sourcesOf(key).includes(source) && steps.get(id) !== n) faults.push(`${id} was answered with ${n}, and is ${steps.get(id)}`)
+    return faults.map((fault) => `in ${source}: ${fault}`)
+  }
+
+  async #inDoubt(): Promise<string[]> {
+    for (const deadline = performance.now() + resolveMsMax; ; await pause(50)) {
+      const prepared = await preparedIn(this.ledgerServer.url)
+      if (prepared.length === 0 || performance.now() > deadline) return prepared.map((gid) => `${gid} is still prepared`)
+    }
   }
 
   async stop(): Promise<void> {
-    for (const { home } of this.members) home.heal()
-    await Promise.all(this.members.map(({ node }) => node.stop('SIGKILL')))
-    await Promise.all(this.members.map(({ home }) => home.close()))
-    await this.server.stop()
+    this.callers.stop()
+    const proxies = this.members.flatMap(({ home, ledger }) => [home, ledger])
+    for (const proxy of proxies) proxy.heal()
+    // Kill the child processes too, because a frozen child would not notice that its parent has died.
+    for (const member of this.members)
+      if (member.node.child.exitCode === null && member.node.child.signalCode === null) this.signal(member, 'SIGKILL')
+    await Promise.all(this.members.map(({ node }) => node.ended))
+    await Promise.all(proxies.map((proxy) => proxy.close()))
+    await Promise.all([this.server.stop(), this.#ledgerServer?.stop()])
+    this.#folder.drop()
+  }
+}
+
+/** Starts a group, and stops it after the test. */
+export function groupForTest(options: GroupOptions = {}): Promise<Group> {
+  const starting = Group.start(options)
+  onFinished(() => stopGroup(starting))
+  return starting
+}
+
+/** Stops a group, even if the test has timed out during the start. A start that fails has stopped its group already. */
+export async function stopGroup(starting: Promise<Group> | undefined): Promise<void> {
+  await (await starting?.catch(() => undefined))?.stop()
+}
+
+function signalIfRunning(pid: number, signal: NodeJS.Signals): void {
+  try {
+    process.kill(pid, signal)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
   }
 }

@@ -8,7 +8,10 @@ import { skipSuffix } from '../crash/disk.ts'
 import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from '../crash/planted.ts'
 import { bundledMain } from '../support/planted-build.ts'
-import { Group } from './group.ts'
+import { serversMissing } from '../crash/servers.ts'
+import { delayPhase2, delayPhase2AcrossTakeover, delayPhase2AndReadLater } from './delayed-phase-two.ts'
+import { type Group, groupForTest } from './group.ts'
+import { hitOwner, loseDecisionResponse } from './owner-faults.ts'
 
 const missing = serverMissing('postgres')
 
@@ -20,19 +23,53 @@ interface Fault {
 const faults: readonly Fault[] = [
   {
     fault: 'a node serves cached results without checking for invalidations',
-    finding: /^key-\d: \d+ after \d+$/,
+    finding: /^stale read of /,
   },
   {
     fault: 'a batch does not report its invalidated keys to other nodes',
-    finding: /^key-\d: \d+ after \d+$/,
+    finding: /^stale read of /,
   },
 ]
 
 describe.skipIf(missing !== null)(`the cluster checks detect an injected bug in which${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
   it.each(sampled(faults, 1))('$fault', async ({ fault, finding }) => {
-    const nodes = await Group.start({ main: bundledMain(planted(fault, onTestFinished)) })
-    onTestFinished(() => nodes.stop())
-    const found = await nodes.faults(await nodes.write(async () => {}))
-    expect(found).toContainEqual(expect.stringMatching(finding))
+    const nodes = await groupForTest({ main: bundledMain(planted(fault, onTestFinished)) })
+    await nodes.write(async () => {})
+    expect(await nodes.faults()).toContainEqual(expect.stringMatching(finding))
   })
 })
+
+const underLoad = (inject: (group: Group) => Promise<void>) => (group: Group) => group.write(() => inject(group), { callers: 6 })
+const staleInLedger = /^stale read of both-0 from ledger: /
+const missingInLedger = /^in ledger: .* was answered with \d+, and is undefined$/
+
+const twoDatabaseFaults: readonly (Fault & { readonly scenario: (group: Group) => Promise<void> })[] = [
+  { fault: 'a fenced owner rolls back its prepared branches', scenario: underLoad(loseDecisionResponse), finding: missingInLedger },
+  {
+    fault: 'home commits without the decision',
+    scenario: underLoad((group) => hitOwner(group, 'is frozen', { step: 'phase 2', side: 'before' })),
+    finding: missingInLedger,
+  },
+  {
+    fault: 'recovery treats undecided transactions as committed',
+    scenario: underLoad((group) => hitOwner(group, 'is frozen', { step: 'prepare', side: 'after' })),
+    finding: /^in ledger: .* was applied twice$/,
+  },
+  { fault: 'a node keeps the cached results of an unfinished batch', scenario: delayPhase2, finding: staleInLedger },
+  { fault: 'the keys of a batch are not invalidated again after its phase 2', scenario: delayPhase2AndReadLater, finding: staleInLedger },
+  { fault: 'a new owner reports the outcomes of an unfinished batch', scenario: delayPhase2AcrossTakeover, finding: staleInLedger },
+  { fault: 'a new owner caches the results of an unfinished batch', scenario: delayPhase2AcrossTakeover, finding: staleInLedger },
+]
+
+describe.skipIf(serversMissing !== null)(
+  `with two databases, the checks detect an injected bug in which${skipSuffix(serversMissing)}`,
+  () => {
+    for (const { fault, scenario, finding } of sampled(twoDatabaseFaults, 1)) {
+      it(fault, async () => {
+        const group = await groupForTest({ ledger: 'mariadb', main: bundledMain(planted(fault, onTestFinished)) })
+        await scenario(group)
+        expect(await group.faults()).toContainEqual(expect.stringMatching(finding))
+      })
+    }
+  },
+)

@@ -23,7 +23,7 @@ it.skipIf(missing !== null).each(sampled(pairs, 1))(
   async (...deaths) => {
     const nodes = await Group.start({ environments: [...deaths.map((point) => ({ HEADRACE_CRASH_POINT: point })), {}] })
     onTestFinished(() => nodes.stop())
-    const written = await nodes.write(async () => {
+    await nodes.write(async () => {
       for (let changes = 0; changes < 6; changes++) {
         const { name } = await nodes.owner()
         // Another node may already have become the owner when this drain request arrives.
@@ -32,7 +32,7 @@ it.skipIf(missing !== null).each(sampled(pairs, 1))(
         await nodes.drain(name, false)
       }
     })
-    expect(await nodes.faults(written)).toEqual([])
+    expect(await nodes.faults()).toEqual([])
   },
 )
 

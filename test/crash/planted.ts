@@ -58,7 +58,7 @@ export const crashFaults = {
   ],
   'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
-  // Bugs for databases on servers, used by test/crash/servers-planted.long.test.ts.
+  // Bugs for databases on servers, used by test/crash/servers-planted.long.test.ts and test/cluster/planted.long.test.ts.
   'a branch is prepared without its marker': [
     [
       'databases/postgres/branch.js',
@@ -88,9 +88,7 @@ export const crashFaults = {
       'this.#deleteFrom(decisionDeleted, () => [], unavailable)',
     ],
   ],
-  'the epochs are not raised at startup': [
-    ['home/servers/recovery.js', 'withRetry(() => participant.raiseEpochs([epoch], true))', 'epoch'],
-  ],
+  'the epochs are not raised at startup': [['home/servers/takeover.js', 'await participant.raiseEpochs([epoch], true);', '']],
 
   // Bugs for commands that arrive through a queue, used by test/crash/queue.long.test.ts.
   'a message is acknowledged before its commit': [
@@ -108,7 +106,20 @@ export const crashFaults = {
     ['cluster/cache-freshness.js', 'return this.isOwnershipCertain && isSameServer ?', 'return this !== null ?'],
   ],
   'a batch does not report its invalidated keys to other nodes': [
-    ['home/postgres/home.js', 'if (record.stale.length > 0)', 'if (record.stale.length < 0)'],
+    ['home/postgres/unfinished-batches.js', 'keys.length > 0)', 'keys.length < 0)'],
+  ],
+  'a fenced owner rolls back its prepared branches': [
+    ['home/servers/two-phase-batch.js', "new Set(['storage-failed', 'fenced'])", "new Set(['storage-failed'])"],
+  ],
+  'a node keeps the cached results of an unfinished batch': [
+    ['home/postgres/cluster-statements.js', "if (typeof unfinished === 'string')", 'if (false)'],
+  ],
+  'the keys of a batch are not invalidated again after its phase 2': [
+    ['home/postgres/unfinished-batches.js', 'const keys = removed.length === 0 ?', 'const keys = true ?'],
+  ],
+  'a new owner reports the outcomes of an unfinished batch': [['owner/inherited-batches.js', 'callers.hide(outcome);', ';']],
+  'a new owner caches the results of an unfinished batch': [
+    ['owner/inherited-batches.js', 'queries.bypassCacheDuring(batch.stale, batch.ended)', 'batch.ended'],
   ],
 } satisfies Record<string, readonly Edit[]>
 

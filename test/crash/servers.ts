@@ -143,14 +143,17 @@ const schemas: Readonly<Record<DatabaseName, Readonly<Record<Engine, string>>>> 
   },
 }
 
-/** Returns the ids of the deployment's prepared transactions. The scope is one database on PostgreSQL, and the whole server on MariaDB. */
-export async function preparedIn(url: string, deployment: string): Promise<string[]> {
+/**
+ * Returns the ids of the prepared transactions of one deployment, or of all deployments. The scope is one database on
+ * PostgreSQL, and the whole server on MariaDB.
+ */
+export async function preparedIn(url: string, deployment?: string): Promise<string[]> {
   const rows = url.startsWith('postgres:')
     ? await readServer<{ gid: string }>(url, 'select gid from pg_prepared_xacts where database = current_database()')
     : (await readServer<{ data: string; gtrid_length: number }>(url, 'xa recover')).map(({ data, gtrid_length }) => ({
         gid: String(data).slice(0, Number(gtrid_length)),
       }))
-  return rows.map(({ gid }) => gid).filter((gid) => gid.startsWith(`${deployment}_`))
+  return rows.map(({ gid }) => gid).filter((gid) => deployment === undefined || gid.startsWith(`${deployment}_`))
 }
 
 /** The number of branch markers that a process may leave behind if it dies while deleting them. This is the size of one delete call. */

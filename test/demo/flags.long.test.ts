@@ -11,7 +11,8 @@ const missing = serverMissing('postgres')
 
 it.each([
   ['--nodes 3 --databases sqlite', '--databases postgres'],
-  ['--nodes 3 --databases postgres,mariadb', '--databases postgres'],
+  ['--nodes 3 --databases postgres,sqlite', '--databases postgres,mariadb'],
+  ['--nodes 3 --databases mariadb', '--databases postgres,mariadb'],
   ['--rolling-restart', '--nodes 3'],
 ])('the flash sale refuses %s, and suggests %s', async (flags, remedy) => {
   const ended = await sell(...flags.split(' '))

@@ -34,10 +34,18 @@ const onDatabases = (databases: string, kills: number, databaseKills: number): S
   check: 'nothing left in doubt',
 })
 
-const rollingRestart = (balancer?: 'haproxy' | 'nginx'): Setup => ({
-  title: `on three nodes behind ${balancer ?? 'no balancer'}, while each node is restarted`,
-  flags: `--nodes 3 --orders 3000 --kill 0 --rolling-restart${balancer === undefined ? '' : ` --balancer ${balancer}`}`,
-  needs: balancer === undefined ? ['postgres'] : ['postgres', balancer],
+const onThreeNodes = (databases: string): Setup => ({
+  title: `on three nodes over ${databases}, while nodes and both database servers are killed`,
+  flags: `--nodes 3 --orders 3000 --databases ${databases} --kill 3 --kill-databases 2`,
+  needs: ['postgres', 'mariadb'],
+  figures: { nodes: 3, kills: 3, ownersKilled: 2, databaseKills: 2 },
+  check: 'nothing left in doubt',
+})
+
+const rollingRestart = (databases: readonly ('postgres' | 'mariadb')[], balancer?: 'haproxy' | 'nginx'): Setup => ({
+  title: `on three nodes over ${databases.join()} behind ${balancer ?? 'no balancer'}, while each node is restarted`,
+  flags: `--nodes 3 --orders 3000 --databases ${databases.join()} --kill 0 --rolling-restart${balancer === undefined ? '' : ` --balancer ${balancer}`}`,
+  needs: balancer === undefined ? databases : [...databases, balancer],
   figures: { restarted: 3 },
   check: 'no request failed in a restart',
 })
@@ -65,14 +73,17 @@ const others: readonly Setup[] = [
     needs: ['postgres'],
     figures: { nodes: 3, kills: 3, ownersKilled: 2 },
   },
-  rollingRestart(),
-  rollingRestart('haproxy'),
-  rollingRestart('nginx'),
+  onThreeNodes('postgres,postgres'),
+  onThreeNodes('mariadb,postgres'),
+  rollingRestart(['postgres']),
+  rollingRestart(['postgres'], 'haproxy'),
+  rollingRestart(['postgres'], 'nginx'),
+  rollingRestart(['postgres', 'mariadb'], 'haproxy'),
 ]
 
 // Use a long timeout, because a killed server restarts slowly on a busy machine.
 describe('the flash sale passes its consistency checks', { timeout: 300_000 }, () => {
-  for (const { title, flags, needs, figures, check } of [fixed, ...sampled(others, 1)]) {
+  for (const { title, flags, needs, figures, check } of [fixed, onThreeNodes('postgres,mariadb'), ...sampled(others, 1)]) {
     const missing = needs.map(serverMissing).find((why) => why !== null) ?? null
     it.skipIf(missing !== null)(title + skipSuffix(missing), async () => {
       const ended = await sell('--orders', '1500', ...flags.split(' '))

@@ -291,6 +291,18 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
       needs: ['postgres'],
     },
   ],
+  'The owner of several nodes dies, freezes or is cut off during a batch over several databases.': [
+    {
+      file: 'test/cluster/two-phase.long.test.ts',
+      name: 'three nodes apply every batch to PostgreSQL and MariaDB or to neither, when > the owner is frozen after the prepare',
+      needs: ['postgres', 'mariadb'],
+    },
+    {
+      file: 'test/cluster/two-phase.long.test.ts',
+      name: 'three nodes apply every batch to two PostgreSQL servers or to neither, when > the response to a decision is lost, and the owner is replaced before its branch is resolved',
+      needs: ['postgres', 'mariadb'],
+    },
+  ],
   "The app's only database is PostgreSQL, and it fails over to a replica that was lagging.": [
     {
       file: 'src/cluster/lost-batches.long.test.ts',

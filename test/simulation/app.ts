@@ -145,6 +145,9 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
       return rows.reduce((sum, row) => sum + Number(row['n']), 0)
     },
   })
+  // This command and this query use no database, so they must work while a database other than home is unavailable.
+  const ping = command('counter.ping', { input: z.object({}), key: () => 'ping', invalidates: () => ['ping'], run: async () => accept(0) })
+  const pong = query('counter.pong', { input: z.object({}), key: () => 'ping', load: async () => 0 })
   const versionCommands = Array.from({ length: version }, (_, n) =>
     command(`counter.version${n + 1}`, { input: nameInput, key: ({ name }) => name, run: async () => accept(n) }),
   )
@@ -153,9 +156,9 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     name: 'counters',
     nodeName,
     ...(home === undefined ? {} : { home }),
-    commands: [add, raise, bump, tally, ...versionCommands, ...commands],
+    commands: [add, raise, bump, tally, ping, ...versionCommands, ...commands],
     schedules,
-    queries: [count, now, total],
+    queries: [count, now, total, pong],
     ...queues,
   })
 }

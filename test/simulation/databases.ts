@@ -1,23 +1,34 @@
 /**
- * The location of a database of the simulated app. A layout assigns one location to the counters and one to the rows
- * that record each increment. In the layout 'one-server', both are in one database, which is the home of several nodes.
- * In all other layouts, the app has one node, and its home is a SQLite file.
+ * The locations of the databases of the simulated app. A layout assigns one location to the counters, which the queries
+ * read, and one to the rows that record each increment. If home is on the server 'home', the app runs on several nodes.
+ * If home is a SQLite file, the app has one node.
  */
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'
 
-type DatabaseLocation = 'home' | 'other' | 'file'
+type DatabaseLocation = 'home' | 'other' | 'third' | 'file'
 
 export const layouts = {
-  'one-server': { counters: 'home', steps: 'home' },
-  'two-servers': { counters: 'home', steps: 'other' },
-  'two-files': { counters: 'file', steps: 'file' },
-  'file-and-server': { counters: 'file', steps: 'home' },
-} as const satisfies Record<string, Readonly<Record<'counters' | 'steps', DatabaseLocation>>>
+  'one-server': { home: 'home', counters: 'home', steps: 'home' },
+  'home-and-server': { home: 'home', counters: 'other', steps: 'home' },
+  // No command uses home's database.
+  'home-and-two-servers': { home: 'home', counters: 'other', steps: 'third' },
+  'two-servers': { home: 'file', counters: 'home', steps: 'other' },
+  'two-files': { home: 'file', counters: 'file', steps: 'file' },
+  'file-and-server': { home: 'file', counters: 'file', steps: 'home' },
+} as const satisfies Record<string, Readonly<Record<'home' | 'counters' | 'steps', DatabaseLocation>>>
 
 export type Layout = keyof typeof layouts
 
-export const isShared = (layout: Layout): boolean => layout === 'one-server'
+/** Returns true if several nodes share the home of this layout. */
+export const isShared = (layout: Layout): boolean => layouts[layout].home !== 'file'
+
+/** Returns the names of the layout's servers other than 'home'. */
+export const otherServersOf = (layout: Layout): string[] =>
+  Object.values(layouts[layout]).filter((location) => location !== 'home' && location !== 'file')
+
+/** Returns the location of the app's database with this name. */
+export const serverOf = (layout: Layout, database: string): string => layouts[layout][database as 'home' | 'counters' | 'steps']
 
 const fileSchemas = {
   counters: 'create table if not exists counter (name text primary key not null, n integer not null)',
@@ -27,13 +38,13 @@ const fileSchemas = {
 }
 
 export function databasesOf(layout: Layout) {
-  const { counters: location, steps: stepsLocation } = layouts[layout]
-  const databaseAt = (name: 'counters' | 'steps', location: DatabaseLocation) =>
-    location === 'file' ? sqlite(name, { schema: fileSchemas[name] }) : postgres(name, { url: `postgres://sim@${location}:5432/${name}` })
-  const counters = databaseAt('counters', location)
-  return {
-    counters,
-    steps: isShared(layout) ? counters : databaseAt('steps', stepsLocation),
-    home: location === 'file' ? counters : undefined,
-  }
+  const at = layouts[layout]
+  const onServer = (name: string, server: string) => postgres(name, { url: `postgres://sim@${server}:5432/${name}` })
+  const databaseOf = (name: 'counters' | 'steps') =>
+    at[name] === 'file' ? sqlite(name, { schema: fileSchemas[name] }) : onServer(name, at[name])
+  const counters = databaseOf('counters')
+  if (layout === 'one-server') return { counters, steps: counters, home: undefined }
+  const steps = databaseOf('steps')
+  if (isShared(layout)) return { counters, steps, home: at.steps === 'home' ? steps : onServer('home', 'home') }
+  return { counters, steps, home: at.counters === 'file' ? counters : undefined }
 }

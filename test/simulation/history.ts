@@ -4,16 +4,17 @@
  */
 import { failures, keys, makeApp, schema } from './app.ts'
 import { type ComponentName, chooseComponents } from './components.ts'
-import { isShared, type Layout, layouts } from './databases.ts'
+import { isShared, type Layout, layouts, otherServersOf, serverOf } from './databases.ts'
 import { injectLastingFaults } from './faults/lasting.ts'
-import { faults, injectFaults } from './faults/inject.ts'
+import { defaultFaults, injectFaults } from './faults/inject.ts'
 import type { Rows, SimulationContext } from './faults/fault.ts'
 import { Disk } from './files/disk.ts'
 import { FollowUps } from './follow-ups/follow-ups.ts'
 import { send } from './http.ts'
-import { describeLoss } from './failover-loss.ts'
+import { FailoverLosses, stepsOf } from './failover-loss.ts'
 import { Network } from './net/network.ts'
 import { type MakeApp, Node } from './node.ts'
+import { onLossNotice } from './notices.ts'
 import { Postgres } from './postgres/server.ts'
 import './postgres/app-statements.ts'
 import './postgres/branch-statements.ts'
@@ -27,10 +28,9 @@ import './postgres/node-statements.ts'
 import './postgres/queue-statements.ts'
 import { QueueComponent } from './queue/queue-component.ts'
 import { rulesOf } from './rules/all.ts'
-import type { Rule } from './rules/rule.ts'
 import { Sagas } from './sagas/sagas.ts'
 import { Caller } from './workload/caller.ts'
-import { mix } from './workload/requests.ts'
+import { mix, phaseTwoMix } from './workload/requests.ts'
 import { errorText, type Violation, World, type WorldOptions } from './world.ts'
 
 const callersCount = 6
@@ -41,11 +41,10 @@ const recoveryMsMax = 90_000
  * finished, in milliseconds.
  */
 const drainMsMax = 30_000
-/** The database layouts to choose from, weighted so that half of the simulation runs have several nodes. */
-const weightedLayouts = [
-  ...new Array<Layout>(3).fill('one-server'),
-  ...(Object.keys(layouts) as Layout[]).filter((layout) => !isShared(layout)),
-]
+/** The maximum time that Headrace may take to report lost batches after the callers have finished, in milliseconds. */
+const lossReportMsMax = 15_000
+/** The database layouts to choose from, weighted so that a third of the runs each have one database, several nodes with several databases, and one node. */
+const weightedLayouts: readonly Layout[] = ['one-server', 'one-server', 'home-and-server', ...(Object.keys(layouts) as Layout[])]
 /** The fraction of multi-node simulation runs that inject only long-lasting faults, one at a time. */
 const lastingShare = 0.1
 /** The maximum time that a node may take to respond to a query in the final check, in milliseconds. */
@@ -80,7 +79,7 @@ export async function history({
   seconds = 60,
   faults: names,
   lasting,
-  databases = lasting === true ? ['one-server'] : weightedLayouts,
+  databases = lasting === true ? weightedLayouts.filter(isShared) : weightedLayouts,
   components = lasting === true ? ['none'] : undefined,
   ...options
 }: HistoryOptions): Promise<History> {
@@ -90,17 +89,21 @@ export async function history({
   const outside = world.newProcess('outside', 'outside')
   const layout = world.fork('databases').pick(databases)
   const shared = isShared(layout)
-  const [home, other] = [new Postgres('home', schema), new Postgres('other', schema)]
+  const home = new Postgres('home', schema)
+  const servers = [home, ...otherServersOf(layout).map((name) => new Postgres(name, schema))]
   const nodesCount = shared ? 2 + (world.seed % 2) : 1
   const enabled = new Set(components ?? chooseComponents(world))
   const followUps = enabled.has('follow-ups') ? new FollowUps(() => context) : null
-  if (shared) {
-    home.onCommit = rules.committed
-    home.onLostCommits = (commits) => {
-      rules.lost(describeLoss(home, commits))
-      followUps?.lost(commits)
+  const losses = shared ? new FailoverLosses(servers, rules) : null
+  if (losses !== null)
+    for (const server of servers) {
+      server.onCommit = losses.committed
+      server.onLostCommits = (transactions) => {
+        losses.lost(server.name, transactions)
+        followUps?.lost(transactions)
+      }
     }
-  }
+  onLossNotice(({ message, ahead }) => rules.lossReported({ message, ahead: ahead.map((name) => serverOf(layout, name)) }))
   const queueUsage = { commands: enabled.has('queue'), events: enabled.has('events') }
   const queue = queueUsage.commands || queueUsage.events ? new QueueComponent(world, outside, rules, queueUsage) : null
   // Runs with a queue get no long-lasting faults, because a queue stays leased to its previous consumer for several more seconds.
@@ -113,18 +116,15 @@ export async function history({
   const make: MakeApp = (name, version) => makeApp(layout, name, version, queue?.queues(), followUps?.extension)
   const nodes = Array.from({ length: nodesCount }, (_, n) => new Node(world, outside, n + 1, make, shared ? null : new Disk(outside)))
   if (followUps !== null) for (const node of nodes) node.now = followUps.now
-  const callers = Array.from(
-    { length: callersCount },
-    (_, n) => new Caller({ world, nodes, rules, mix: [...mix, ...(queue?.actions ?? []), ...(followUps?.actions ?? [])] }, n + 1),
-  )
+  const actions = [...mix, ...(shared && servers.length > 1 ? phaseTwoMix : []), ...(queue?.actions ?? []), ...(followUps?.actions ?? [])]
+  const callers = Array.from({ length: callersCount }, (_, n) => new Caller({ world, nodes, rules, mix: actions }, n + 1))
   const wakeCallers = (): void => {
     for (const caller of callers) caller.wakeSoon()
   }
-  const servers = layout === 'two-servers' ? [home, other] : [home]
   const rowsOf = (name: 'counters' | 'steps', table: string): Rows => {
     const location = layouts[layout][name]
     if (location === 'file') return nodes[0]?.disk?.rows(name, table) ?? []
-    return [...(location === 'home' ? home : other).table(table).values()]
+    return servers.flatMap((server) => (server.name === location ? [...server.table(table).values()] : []))
   }
   const homeRows = (table: string): Rows => {
     const file = layouts[layout].counters === 'file' ? 'counters' : 'home'
@@ -138,6 +138,8 @@ export async function history({
     rowsOf,
     homeRows,
     components: [queue, sagas].filter((each) => each !== null),
+    // Headrace guarantees nothing for a queue or sagas after a failover. The rules for follow-ups cannot allow for a damaged batch.
+    mayLoseCommits: shared && queue === null && sagas === null && (followUps === null || servers.length === 1),
     outside,
     callers,
     rules,
@@ -145,14 +147,16 @@ export async function history({
   }
 
   for (const [n, node] of nodes.entries()) world.schedule(n * 300 * world.random.next(), outside, () => node.start())
+  // A failover that loses the creation of home leaves a new home. The other databases rightly refuse it until an operator releases them.
+  if (shared && servers.length > 1) world.schedule(1_500, outside, () => home.standby.catchUp())
   for (const caller of callers) world.schedule(1_500, caller.process, () => void caller.run())
   world.schedule(3_000, outside, () => {
     followUps?.start()
     const faultPhase = hasLastingFaults
       ? injectLastingFaults(context, seconds * 1_000)
-      : injectFaults(context, names ?? Object.keys(faults), seconds * 1_000)
+      : injectFaults(context, names ?? defaultFaults(context), seconds * 1_000)
     faultPhase
-      .then(() => verifyRecovery(context, { queue, sagas, followUps }, callers, rules))
+      .then(() => verifyRecovery(context, { queue, sagas, followUps, losses }))
       .catch((error: unknown) => world.reportViolation('no-surprise', errorText(error)))
       .finally(() => {
         world.isFinished = true
@@ -166,16 +170,18 @@ export async function history({
   return { violations, executed, digest, virtualMs, commands, events }
 }
 
+/** The parts that only some histories have. */
+interface OptionalParts {
+  readonly queue: QueueComponent | null
+  readonly sagas: Sagas | null
+  readonly followUps: FollowUps | null
+  readonly losses: FailoverLosses | null
+}
+
 /** Runs after the faults have stopped. Checks that every caller gets a response, and that all nodes return the same values. */
 async function verifyRecovery(
-  { world, nodes, servers, rowsOf, homeRows, outside }: SimulationContext,
-  {
-    queue,
-    sagas,
-    followUps,
-  }: { readonly queue: QueueComponent | null; readonly sagas: Sagas | null; readonly followUps: FollowUps | null },
-  callers: readonly Caller[],
-  rules: Required<Rule>,
+  { world, nodes, servers, rowsOf, homeRows, outside, callers, rules }: SimulationContext,
+  { queue, sagas, followUps, losses }: OptionalParts,
 ): Promise<void> {
   world.log('PEACE')
   for (const caller of callers) caller.end()
@@ -192,15 +198,19 @@ async function verifyRecovery(
   // Commands may still be waiting in home, because a caller may have stopped waiting for a command that was reported as pending.
   const hasPendingWork = (): boolean => homeRows('headrace_command').length > 0 || servers.some(({ prepared }) => prepared.size > 0)
   for (const since = world.now; hasPendingWork() && world.now - since < drainMsMax; ) await world.sleep(100)
+  if (losses !== null && losses.serversAhead.size > 0) await world.sleep(lossReportMsMax)
   await sagas?.end(recoveryMsMax)
   await queue?.waitForEvents(() => rowsOf('steps', 'step').length, recoveryMsMax)
   const trace = (await followUps?.end(recoveryMsMax)) ?? null
   for (const { name, prepared } of servers)
     for (const branch of prepared.keys()) rules.waited(`${name} for the end of ${branch}`, drainMsMax)
 
-  const counters = new Map(rowsOf('counters', 'counter').map((row) => [String(row['name']), Number(row['n'])]))
-  const steps = rowsOf('steps', 'step').map((row) => ({ id: String(row['id']), key: String(row['name']), n: Number(row['n']) }))
-  rules.ended({ steps, counters, emits: queue?.emits === true, runs: sagas?.runs() ?? [], followUps: trace })
+  const serversAhead = losses?.serversAhead ?? new Set()
+  const { steps, counters } = losses?.undamagedRows() ?? {
+    counters: new Map(rowsOf('counters', 'counter').map((row) => [String(row['name']), Number(row['n'])])),
+    steps: stepsOf(rowsOf('steps', 'step')),
+  }
+  rules.ended({ steps, counters, serversAhead, emits: queue?.emits === true, runs: sagas?.runs() ?? [], followUps: trace })
   if (world.violations.length > 0) return
   for (const node of nodes)
     for (const key of keys) {

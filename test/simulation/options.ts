@@ -15,7 +15,7 @@ npm run simulate -- planted [rule …]   finds faults that are put into the code
   --sql           and each statement
   --seconds N     how long things go wrong in a history (default: 60)
   --faults A,B    only faults of these kinds
-  --lasting       one fault of a node at a time, which lasts
+  --lasting       one fault of a node or a server at a time, which lasts
   --databases A,B only apps with these databases
   --beside A,B    with this beside the app, and nothing else
   --only f1,c2.3  only these faults and requests, as a shrunk history names them

@@ -134,9 +134,30 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: when one database fails to prepare, the other databases are not rolled back.
   'vote@two-servers': [['transaction/coordinator/global-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
   // Bug: an outcome is returned before the changes are visible in every database.
-  'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (receipt.finished)', 'if (true)']],
+  'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (visible === null)', 'if (true)']],
   // Bug: recovery does not search for the prepared transactions that a crash left behind.
-  'prepared@two-servers': [['transaction/coordinator/recovery.js', 'await this.#recoverBranches(pass, semaphore);', '']],
+  'prepared@two-servers': [['transaction/coordinator/recovery.js', 'parts === null || live.has(gid)', 'true']],
+  // Bug: an owner rolls back its prepared branches after a commit that ended as 'fenced', although home may have committed.
+  'fenced@home-and-server': [['home/servers/two-phase-batch.js', "new Set(['storage-failed', 'fenced'])", "new Set(['storage-failed'])"]],
+  // Bug: home commits a batch without its decision.
+  'decision@home-and-server': [['home/postgres/home.js', 'decisions.map(decisionPart)', 'decisions.slice(1).map(decisionPart)']],
+  // Bug: a batch begins on a server that has not been taken over. The batch also skips the epoch, which would make it wait for the
+  // prepared branches of earlier owners.
+  'caught-up@home-and-server': [
+    ['home/servers/takeover.js', 'const waitMsMax = 2_000;', 'const waitMsMax = 1;'],
+    ['home/servers/takeover.js', 'if (!reasons.has(name))', 'if (true)'],
+    ['home/servers/with-servers.js', 'databases: remote, epochs: [epoch],', 'databases: remote,'],
+  ],
+  // Bug: the nodes ignore the cache keys of unfinished batches.
+  'fresh/unfinished@home-and-server': [['home/postgres/cluster-statements.js', "typeof unfinished === 'string'", 'false']],
+  // Bug: the commit that removes a finished batch does not invalidate the batch's keys again.
+  'fresh/finished@home-and-server': [['home/postgres/unfinished-batches.js', 'const keys = removed.length === 0 ?', 'const keys = true ?']],
+  // Bug: a new owner does not hide the outcomes of the batches that it has inherited.
+  'shown@home-and-server': [['owner/inherited-batches.js', 'callers.hide(outcome);', ';']],
+  // Bug: a new owner does not report that home has lost batches that another server has.
+  'loss-report@home-and-server': [['home/servers/lost-batch-detector.js', 'await this.#reportHomeLoss();', '']],
+  // Bug: a standby that reaches a database does not replace an owner that cannot reach it.
+  'patience/route@home-and-server': [['cluster/database-reachability.js', 'return isDue;', 'return false;']],
   // Bug: the follow-ups of a command that was rolled back are sent nevertheless.
   'cause+follow-ups': [['owner/batch/attempt-state.js', 'results.sent.discard(command);', '']],
   // Bug: a named follow-up loses its row when it is parked, and so counts as cancelled.
@@ -159,15 +180,11 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Bug: `perform` is called while the commit that records its start is still in flight.
   'call-after-commit+follow-ups': [
-    ['owner/follow-ups/follow-ups.js', 'this.performs.started(plan.started, changes.insert.length > 0 ? visible : null);', ''],
-    [
-      'owner/follow-ups/follow-ups.js',
-      'this.performs.plan(plan);',
-      'this.performs.plan(plan);\nthis.performs.started(plan.started, null);',
-    ],
+    ['owner/follow-ups/follow-ups.js', 'this.performs.started(plan.started);', ''],
+    ['owner/follow-ups/follow-ups.js', 'this.performs.plan(plan);', 'this.performs.plan(plan);\nthis.performs.started(plan.started);'],
   ],
   // Bug: `perform` is called before the commit of its cause is visible in every database.
-  'call-after-commit/shown@two-servers+follow-ups': [['owner/follow-ups/performs.js', 'if (this.#visible !== null)', 'if (false)']],
+  'call-after-commit/shown@two-servers+follow-ups': [['owner/follow-ups/performs.js', 'positions.has(cause.position)', 'false']],
   // Bug: a call starts with the commit that cancels its follow-up.
   'call-cancelled+follow-ups': [['owner/follow-ups/performs.js', 'if (!plan.removes(item.row))', 'if (true)']],
   // Bug: `run` gets the result of another follow-up's call.
@@ -182,6 +199,14 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'fresh/clocks': ['--faults', 'cutFromHome'],
   'fresh/failover': ['--faults', 'failover'],
   'patience': ['--lasting'],
+  'patience/route@home-and-server': ['--lasting'],
+  'fenced@home-and-server': ['--faults', 'interruptBatch'],
+  'decision@home-and-server': ['--faults', 'interruptBatch'],
+  'caught-up@home-and-server': ['--faults', 'interruptBatch'],
+  'shown@home-and-server': ['--faults', 'interruptBatch'],
+  'fresh/unfinished@home-and-server': ['--faults', 'slowCommits'],
+  'fresh/finished@home-and-server': ['--faults', 'slowCommits'],
+  'loss-report@home-and-server': ['--faults', 'failover'],
   'call-after-commit/shown@two-servers+follow-ups': ['--faults', 'trap,slowCommits'],
   'schedule@two-files+follow-ups': ['--faults', 'killOwner'],
 }

@@ -7,7 +7,14 @@ import { installSimulatedGlobals } from './globals.ts'
 import type { Tally } from './tally.ts'
 
 // Headrace imports these modules lazily. They must be loaded before time is simulated.
-for (const module of ['pg', 'croner', '../../dist/home/postgres/cluster.js', '../../dist/home/postgres/start.js']) await import(module)
+for (const module of [
+  'pg',
+  'croner',
+  '../../dist/home/postgres/cluster.js',
+  '../../dist/home/postgres/start.js',
+  '../../dist/home/postgres/find-home.js',
+])
+  await import(module)
 // The process that reads the output may close the pipe early, as `head` does.
 process.stdout.on('error', () => process.exit(2))
 process.on('disconnect', () => process.exit(2))

@@ -34,6 +34,15 @@ test(`every guarantee holds in each of ${histories} simulated histories`, { time
   expect(output).toContain(`Histories: ${histories}, with a violation: 0.`)
 })
 
+const interrupted = repeatCount({ some: 6, all: 40 })
+
+test(`every guarantee holds in ${interrupted} histories that interrupt two-phase commits`, { timeout: 600_000 }, async () => {
+  const layouts = ['--databases', 'home-and-server,home-and-two-servers', '--beside', 'none']
+  const faults = ['--faults', 'interruptBatch,interruptBatch,failover,slowCommits']
+  const output = await simulate('--seeds', String(interrupted), '--seconds', '20', ...layouts, ...faults)
+  expect(output).toContain(`Histories: ${interrupted}, with a violation: 0.`)
+})
+
 // These tests cover only a sample of the planted faults. `npm run simulate -- planted` checks all of them.
 const rules = ['once', 'all-or-none', 'all-or-none/validation', 'no-surprise']
 const beyondOneDatabase = ['redo@two-files', 'vote@two-servers', 'told+events', 'undo+sagas']
@@ -50,6 +59,13 @@ test.each(sampled(beyondOneDatabase, 1))(
     expect(violation, output).not.toBeNull()
   },
 )
+
+const severalNodesFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('@home-and-server'))
+
+test.each(sampled(severalNodesFaults, 2))("detects the planted fault '%s' in an app with several nodes and databases", async (name) => {
+  const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
+  expect(violation, output).not.toBeNull()
+})
 
 const followUpFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('+follow-ups'))
 

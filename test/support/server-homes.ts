@@ -26,7 +26,7 @@ import { sqlite } from '../../src/entries/sqlite.ts'
 import { entryOf, outcomeOf, recordOf } from '../../src/home/test-support/harness.ts'
 import { isOnServer } from '../../src/home/file-locations.ts'
 import { openSqliteHome } from '../../src/home/sqlite/start.ts'
-import { withServers } from '../../src/home/servers/two-phase-batch.ts'
+import { withServers } from '../../src/home/servers/with-servers.ts'
 
 const homes: Home[] = []
 const folders: string[] = []

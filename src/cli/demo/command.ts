@@ -21,10 +21,11 @@ With --databases, the stock and the orders are in the first database listed and
 the wallets in the last. For PostgreSQL or MariaDB, the demo starts servers in a
 temporary directory, or uses the URLs that you pass. The app is the same.
 
-With --nodes, several nodes share one PostgreSQL database, and all of them
-receive orders. Kills alternate between the owner, which applies the orders, and
-a standby. With --rolling-restart, each node is then drained and restarted while
-orders keep arriving.
+With --nodes, several nodes share the databases, and all nodes receive orders.
+The databases must be on servers, and the first PostgreSQL database is home.
+Kills alternate between the owner, which applies the orders, and a standby. With
+--rolling-restart, each node is then drained and restarted while orders keep
+arriving.
 
 With --queue, the orders go through RabbitMQ, PostgreSQL or a separate SQLite
 file before they are applied. With --queue kafka, the orders are published to a
@@ -34,7 +35,7 @@ Kafka needs Node.js 22.22, Java 17 and Maven.
 Examples:
   headrace demo flash-sale
   headrace demo flash-sale --orders 100000 --skus 1 --kill 10
-  headrace demo flash-sale --databases postgres,mariadb \\
+  headrace demo flash-sale --databases postgres,mariadb --nodes 3 \\
     --kill 3 --kill-databases 2
   headrace demo flash-sale --databases postgres://me@db/sale,mysql://me@db/sale
   headrace demo flash-sale --nodes 3 --balancer haproxy \\

@@ -3,6 +3,8 @@
  * server. A server is either specified by URL or started by the demo.
  *
  *   --databases postgres,mariadb    puts stock and orders in the first database, and wallets in the last
+ *
+ * Several nodes have their home in the first PostgreSQL database. A single node keeps the app's default home.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -17,10 +19,10 @@ import { type ReadRows, querySqliteFile, queryServer, type SaleDatabase } from '
 import type { Killable } from './node-killer.ts'
 
 export interface DatabaseSetup {
-  /** The environment variables that pass the database URLs to a node. */
+  /** The environment variables that pass the database URLs and the name of home to a node. */
   readonly environment: Readonly<Record<string, string>>
-  /** A human-readable description of where the databases are. */
-  readonly description: string
+  /** Describes where the databases are, in one line for each location. */
+  readonly locations: readonly string[]
   /** The database servers that the demo started, and is therefore allowed to kill. */
   readonly servers: readonly Killable[]
   readonly read: ReadRows
@@ -53,17 +55,17 @@ export function startsServers(spec: string | undefined): boolean {
   return parseNames(spec).some(isServerKind)
 }
 
-/** Returns true if `spec` puts all of the sale's data in a single PostgreSQL database, which several nodes can share. */
-export function isOnePostgres(spec: string | undefined): boolean {
+/** Returns true if several nodes can share the databases in `spec`: all are on servers, and one is in PostgreSQL and can be home. */
+export function allowsSeveralNodes(spec: string | undefined): boolean {
   const names = parseNames(spec)
-  return names.length === 1 && /^postgres(ql:\/\/|:\/\/|$)/.test(names[0] as string)
+  return !names.includes('sqlite') && names.some((name) => /^postgres(ql:\/\/|:\/\/|$)/.test(name))
 }
 
 /**
  * Sets up the databases in `spec`, a comma-separated list of 'sqlite', 'postgres', 'mariadb' or URLs. Throws 'usage',
  * 'data-not-empty' or 'server-missing'.
  */
-export async function setUpDatabases(spec: string | undefined, app: string, dataDir: string): Promise<DatabaseSetup> {
+export async function setUpDatabases(spec: string | undefined, app: string, dataDir: string, nodes: number): Promise<DatabaseSetup> {
   const names = parseNames(spec)
   if (names.length > databasesMax)
     throw new CliError(exitCodes.usage, 'usage', `The sale has three databases, but --databases lists ${names.length}.`)
@@ -85,13 +87,17 @@ export async function setUpDatabases(spec: string | undefined, app: string, data
       return url === null ? querySqliteFile(dataDir, database, text) : queryServer(url, text)
     }
     const roles = Object.entries(byRole) as [SaleDatabase, DatabaseLocation][]
-    const environment = Object.fromEntries(roles.map(([role, { url }]) => [`${role.toUpperCase()}_URL`, url ?? '']))
+    const home = nodes > 1 ? roles.find(([, { url }]) => url?.startsWith('postgres'))?.[0] : undefined
+    const environment = {
+      ...Object.fromEntries(roles.map(([role, { url }]) => [`${role.toUpperCase()}_URL`, url ?? ''])),
+      HOME_DATABASE: home ?? '',
+    }
     const remote = roles.filter(([, { url }]) => url !== null)
     for (const [role, { url, server }] of remote) if (server === null) await requireEmptyDatabase(role, url as string)
     if (remote.length > 0) await migrate(app, environment)
     return {
       environment,
-      description: remote.length === 0 ? `SQLite files in ${dataDir}` : describeLocations(roles),
+      locations: remote.length === 0 ? [`SQLite files in ${dataDir}`] : describeLocations(roles),
       servers: opened.flatMap(({ server }) => (server === null ? [] : [asKillable(server)])),
       read,
       countInDoubt: async () =>
@@ -125,14 +131,12 @@ async function openLocation(name: string): Promise<DatabaseLocation> {
   return { name, url: server.url, server }
 }
 
-function describeLocations(roles: readonly (readonly [SaleDatabase, DatabaseLocation])[]): string {
+function describeLocations(roles: readonly (readonly [SaleDatabase, DatabaseLocation])[]): string[] {
   const byLocation = new Map<DatabaseLocation, SaleDatabase[]>()
   for (const [role, location] of roles) byLocation.set(location, [...(byLocation.get(location) ?? []), role])
-  return [...byLocation]
-    .map(
-      ([{ name, server }, locationRoles]) => `${locationRoles.join(' and ')} in ${name}${server === null ? '' : ` (port ${server.port})`}`,
-    )
-    .join(', ')
+  return [...byLocation].map(
+    ([{ name, server }, locationRoles]) => `${locationRoles.join(' and ')} in ${name}${server === null ? '' : ` (port ${server.port})`}`,
+  )
 }
 
 /** Throws if the flash sale demo's table already exists, because the demo's final checks assume that it started without data. */

@@ -12,7 +12,7 @@ import { type LoadSummary, ResponseStatistics } from '../load/response-statistic
 import { createTransport, type Transport } from '../load/transport.ts'
 import { readSale, type SaleState } from './read-sale-state.ts'
 import { roundRobin, type Kill, NodeKiller } from './node-killer.ts'
-import { isOnePostgres, setUpDatabases, type DatabaseSetup, startsServers } from './database-setup.ts'
+import { allowsSeveralNodes, setUpDatabases, type DatabaseSetup, startsServers } from './database-setup.ts'
 import { freePort } from '../../std/net/free-port.ts'
 import type { NodeProcess } from './node-process.ts'
 import { checkOutcomes, resolvePending } from './outcome-check.ts'
@@ -107,7 +107,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
   validateOptions(options)
   const ports = await Promise.all(Array.from({ length: options.nodes }, () => freePort()))
   const queue = await setUpQueue(options.queue, options.dataDir)
-  const databases = await setUpDatabases(options.databases, options.app, options.dataDir).catch(async (error: unknown) => {
+  const databases = await setUpDatabases(options.databases, options.app, options.dataDir, options.nodes).catch(async (error: unknown) => {
     await queue.close()
     throw error
   })
@@ -212,12 +212,12 @@ function validateOptions(options: FlashSaleOptions): void {
       '--kill-queue needs a queue server that the demo started.',
       'Let the demo start its own: --queue rabbitmq',
     )
-  if (options.nodes > 1 && !isOnePostgres(options.databases))
+  if (options.nodes > 1 && !allowsSeveralNodes(options.databases))
     throw new CliError(
       exitCodes.usage,
       'usage',
-      'Several nodes need one PostgreSQL database that they share.',
-      'Pass --databases postgres, or omit --databases.',
+      'Several nodes need a PostgreSQL database, and cannot share a SQLite file.',
+      'Pass --databases postgres or --databases postgres,mariadb.',
     )
   if (options.rollingRestart && options.nodes === 1)
     throw new CliError(exitCodes.usage, 'usage', 'A rolling restart needs several nodes.', 'Add --nodes, such as --nodes 3.')

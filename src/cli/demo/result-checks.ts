@@ -141,7 +141,7 @@ export function verifySale(evidence: SaleEvidence): Verdict {
     check(
       'repeats answered alike',
       repeats.different === 0,
-      `${formatInteger(repeats.sent)} sent twice, ${formatInteger(repeats.different)} with a different response`,
+      `${formatInteger(repeats.sent)} sent twice, ${formatInteger(repeats.different)} different responses`,
     ),
     check('order per key kept', disordered.length === 0, `${formatInteger(disordered.length)} out of order`, disordered),
     check(
@@ -157,7 +157,7 @@ export function verifySale(evidence: SaleEvidence): Verdict {
           check(
             'no request failed in a restart',
             restart.failures.length === 0,
-            `${formatInteger(restart.restarted)} nodes restarted in turn, ${formatInteger(restart.failures.length)} requests failed`,
+            `${formatInteger(restart.restarted)} nodes restarted, ${formatInteger(restart.failures.length)} requests failed`,
             restart.failures,
           ),
         ]),

@@ -135,12 +135,14 @@ function createListener(terminal: Terminal, sale: FlashSaleOptions): FlashSaleLi
         ),
       )
       terminal.note('')
-      line(
-        nodes.all.length === 1 ? 'server' : 'nodes',
-        `${nodes.urls.join(', ')}, ${formatProcesses(nodes)}, ready after ${formatDuration(readyMs)}`,
-      )
+      const ready = `ready after ${formatDuration(readyMs)}`
+      if (nodes.all.length === 1) line('server', `${nodes.urls[0]}, ${formatProcesses(nodes)}, ${ready}`)
+      else {
+        for (const { name, url, pid } of nodes.all) line(name, `${url}, process ${pid}`)
+        line('nodes', ready)
+      }
       if (balancer !== null) line('proxy', `${sale.balancer} at ${balancer.url}`)
-      line('data', databases.description)
+      for (const location of databases.locations) line('data', location)
       if (queue.url !== null) line('queue', queue.description)
     },
     stocked: (ms) => line('stock', `stock and wallets created in ${formatDuration(ms)}`),

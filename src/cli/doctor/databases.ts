@@ -69,7 +69,8 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
   try {
     const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/read-only-home.ts')
     const home = homesIn(dataDir).includes(path) ? openHomeReadOnly(path) : null
-    const text = home === null ? '' : `; home of the app: ${formatCounts(home.records.counts())}`
+    const moved = home === null && homesIn(path, true).length > 0 ? '; closed by the move of home to PostgreSQL' : ''
+    const text = home === null ? moved : `; home of the app: ${formatCounts(home.records.counts())}`
     home?.close()
     const { openToRead } = await import('../../connections/sqlite/file.ts')
     const database = openToRead(path)

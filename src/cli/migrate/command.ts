@@ -15,6 +15,11 @@ For each PostgreSQL and MySQL database of the app, this command:
 A second run changes nothing. SQLite files are skipped, because the app creates
 their tables at startup.
 
+If the app names a PostgreSQL database as home, and its home is still a file in
+the data directory, this command also moves home there. Stop the app first. If
+the move is interrupted, run the command again. --check and --only report a
+pending move, and do not run it. See docs/operate/moving-home.md.
+
 In PostgreSQL, new tables go into the schema headrace, or the schema set by the
 headraceSchema option. Existing tables stay where they are until you pass
 --schema, which moves them in one transaction, together with the queue and lock
@@ -36,14 +41,15 @@ Examples:
   headrace migrate app.ts --url stock=postgres://admin@db/shop
   headrace migrate app.ts --url stock=env:ADMIN_URL
   headrace migrate app.ts --check          with the app's account
+  headrace migrate app.ts --data /var/lib/shop
   headrace migrate app.ts --schema headrace
   headrace migrate app.ts --print --only stock >stock.sql
   headrace migrate --url stock=postgres://db/shop --url wallet=mysql://db/wallet
 
 A database belongs to the home of the app that first wrote to it. Home is the
-SQLite file that records the decisions. If that file is permanently lost,
---release lets the next home take over the database. The new home has none of
-the earlier ids, so a resent command is applied again.
+SQLite file or PostgreSQL database that records the decisions. If home is
+permanently lost, --release lets the next home take over the database. The new
+home has none of the earlier ids, so a resent command is applied again.
 
 Exits with code 1 if something must be fixed, and with code 3 if a database was
 unreachable.
@@ -56,6 +62,7 @@ export function addMigrate(program: Command): void {
     .argument('[app]', 'the app file, such as app.ts, or a file that exports databases')
     .addOption(urlOption())
     .option('--only <name>', 'only this database; may be repeated', collectValues)
+    .option('--data <folder>', "the app's data directory, or its home file (default: the app's setting, or ./data)")
     .option('--print', 'print the SQL without connecting or changing anything')
     .option('--check', 'run only the checks, and change nothing')
     .addOption(new Option('--schema <name>', "move Headrace's tables to this schema").conflicts(['check', 'print', 'release']))

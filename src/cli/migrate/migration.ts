@@ -1,7 +1,10 @@
 /**
  * Implements `headrace migrate`: creates Headrace's tables on database servers, and checks for problems that would make
- * the app fail later.
+ * the app fail later. Then moves the app's home to PostgreSQL, if that is pending (home-move.ts).
  */
+import type { App } from '../../app/contract.ts'
+import type { HomeOptions } from '../../home/contract.ts'
+import { homeServerOf, isOnServer } from '../../home/file-locations.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Finding, FindingLevel, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
@@ -9,8 +12,10 @@ import { sharedLocks } from '../../lock/postgres/sql.ts'
 import { sharedQueueTables } from '../../queue/postgres/sql.ts'
 import { pluralize } from '../../std/text/format.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
+import { homeNamesOf, homeOptionsOf, withChosenHome } from '../shell/app-home.ts'
 import { addressOf, selectParticipants, resolveDatabases } from '../shell/database-arguments.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
+import type { MoveResult, MoveStep } from './home-move.ts'
 
 export interface MigrateFlags {
   readonly url?: readonly string[]
@@ -18,6 +23,7 @@ export interface MigrateFlags {
   readonly print?: boolean
   readonly check?: boolean
   readonly schema?: string
+  readonly data?: string
 }
 
 interface MigrationResult {
@@ -38,33 +44,67 @@ const unreachableCodes: ReadonlySet<string> = new Set(['engine-unavailable', 'en
 
 /** Runs `headrace migrate`, and resolves with the exit code. */
 export async function migrate(terminal: Terminal, flags: MigrateFlags, file: string | undefined): Promise<number> {
-  const { app, participants, others } = await resolveDatabases(file, flags.url)
+  const specified = await resolveDatabases(file, flags.url)
+  const { app, participants, others } = specified
   const chosen = selectParticipants(participants, flags.only)
   const skipped = flags.only === undefined ? others.map(({ name, engine }) => ({ name, engine })) : []
   const connectOptions: ConnectOptions = { branchesMax: 1, app: app?.definition.name }
   if (flags.print === true) return printSql(terminal, chosen, connectOptions, skipped)
+  const options = app === null ? null : withOnly(homeOptionsOf(app, specified, flags.data), chosen)
+  const homeNames = app === null || options === null ? [] : await findHomeNames(app, options)
   // Migrate the databases one at a time, so that the user can follow the progress in the output.
   const databases: MigrationResult[] = []
-  const hasHome = participants.some(({ name }) => name === app?.definition.home)
   for (const handle of chosen) {
-    const result = await migrateOne(handle, connectOptions, flags, hasHome)
+    const result = await migrateOne(handle, connectOptions, flags, homeNames.includes(handle.name))
     databases.push(result)
     printResult(terminal, result)
   }
   for (const { name, engine } of skipped) terminal.print(`${terminal.style('bold', name)}  ${skippedMessage(engine)}`)
-  const unreachable = databases.some(({ reached }) => !reached)
-  const errors = databases.reduce((sum, { error, findings }) => sum + (error === null ? 0 : 1) + countByLevel(findings, 'error'), 0)
-  const warnings = databases.reduce((sum, { findings }) => sum + countByLevel(findings, 'warning'), 0)
-  terminal.printJson({ ok: errors === 0, errors, warnings, databases, skipped })
+  const home = app === null || options === null ? null : await moveHome(terminal, app, options, flags, databases)
+  const results = home === null ? databases : [...databases, home]
+  const unreachable = databases.some(({ reached }) => !reached) || unreachableCodes.has(home?.error?.code ?? '')
+  const errors = countErrors(results)
+  const warnings = results.reduce((sum, { findings }) => sum + countByLevel(findings, 'warning'), 0)
+  terminal.printJson({ ok: errors === 0, errors, warnings, databases, skipped, ...(home === null ? {} : { home }) })
   if (chosen.length > 0) terminal.print()
   terminal.print(formatSummary(terminal, chosen.length, errors, warnings))
   return unreachable ? exitCodes.unavailable : errors > 0 ? exitCodes.failed : exitCodes.ok
 }
 
-/**
- * Migrates and checks one database. `asHome` is true if all of the app's database handles refer to this one database,
- * which is therefore the app's home.
- */
+/** Leaves out the servers that `--only` excludes, so that they are not contacted. */
+function withOnly(options: HomeOptions, chosen: readonly ParticipantHandle[]): HomeOptions {
+  return { ...options, databases: options.databases.filter((each) => !isOnServer(each) || chosen.includes(each)) }
+}
+
+/** Returns the names of the handles whose database is home. If home cannot be determined, the checks or the start report why. */
+async function findHomeNames(app: App, options: HomeOptions): Promise<string[]> {
+  return homeNamesOf(app, (await withChosenHome(app, options).catch(() => options)).home)
+}
+
+/** Moves home, or reports what keeps it from moving. Returns null if there is nothing to move or to report. */
+async function moveHome(
+  terminal: Terminal,
+  { definition }: App,
+  options: HomeOptions,
+  { check, only }: MigrateFlags,
+  databases: readonly MigrationResult[],
+): Promise<MoveResult | null> {
+  const handle = definition.namesHome === true ? homeServerOf(options) : undefined
+  if (handle === undefined || databases.some(({ reached }) => !reached)) return null
+  let postponed: MoveStep['postponed'] = null
+  if (countErrors(databases) > 0) postponed = { level: 'error', remedy: 'Fix the errors above, stop the app, and run headrace migrate.' }
+  if (check === true) postponed = { level: 'error', remedy: 'Stop the app, and run headrace migrate without --check.' }
+  else if (only !== undefined) postponed = { level: 'warning', remedy: 'Stop the app, and run headrace migrate without --only.' }
+  const { moveIfPending } = await import('./home-move.ts')
+  const result = await moveIfPending(terminal, options, { postponed, outcomesMax: definition.options.outcomesMax })
+  if (result === null) return null
+  terminal.print(`${terminal.style('bold', handle.name)}  ${terminal.style('dim', 'home of the app')}`)
+  const { error, findings } = result
+  printFindings(terminal, error === null ? findings : [{ name: 'move', level: 'error', message: error.message }])
+  return result
+}
+
+/** Migrates and checks one database. Home needs other privileges than the other databases, and no prepared transactions. */
 async function migrateOne(
   handle: ParticipantHandle,
   connectOptions: ConnectOptions,
@@ -146,6 +186,9 @@ const skippedMessage = (engine: string): string =>
 
 const countByLevel = (findings: readonly Finding[], level: FindingLevel): number => findings.filter((each) => each.level === level).length
 
+const countErrors = (results: readonly Pick<MigrationResult, 'error' | 'findings'>[]): number =>
+  results.reduce((sum, { error, findings }) => sum + (error === null ? 0 : 1) + countByLevel(findings, 'error'), 0)
+
 const marks: Readonly<Record<FindingLevel, readonly ['green' | 'yellow' | 'red', string]>> = {
   ok: ['green', '✓'],
   warning: ['yellow', '!'],
@@ -156,13 +199,15 @@ function printResult(terminal: Terminal, { name, engine, address, migrated, move
   terminal.print(
     `${terminal.style('bold', name)}  ${terminal.style('dim', [engine, address].filter((part) => part !== null).join(' at '))}`,
   )
-  const lines: { level: FindingLevel; check: string; found: string; remedy?: string | undefined }[] = []
-  for (const found of moved) lines.push({ level: 'ok', check: 'move', found })
-  if (error !== null) lines.push({ level: 'error', check: migrated === null ? 'check' : 'migrate', found: error.message })
-  else if (migrated === true) lines.push({ level: 'ok', check: 'migrate', found: 'The tables exist and are up to date.' })
-  for (const finding of findings) lines.push({ level: finding.level, check: finding.name, found: finding.message, remedy: finding.remedy })
-  const rows = formatTable(lines.map(({ level, check, found }) => [terminal.style(...marks[level]), check, found]))
-  lines.forEach(({ remedy }, index) => {
+  const lines = moved.map((message): Finding => ({ level: 'ok', name: 'move', message }))
+  if (error !== null) lines.push({ level: 'error', name: migrated === null ? 'check' : 'migrate', message: error.message })
+  else if (migrated === true) lines.push({ level: 'ok', name: 'migrate', message: 'The tables exist and are up to date.' })
+  printFindings(terminal, [...lines, ...findings])
+}
+
+function printFindings(terminal: Terminal, findings: readonly Finding[]): void {
+  const rows = formatTable(findings.map(({ level, name, message }) => [terminal.style(...marks[level]), name, message]))
+  findings.forEach(({ remedy }, index) => {
     terminal.print(rows[index])
     if (remedy !== undefined) terminal.print(`     ${terminal.style('dim', '→')} ${remedy}`)
   })

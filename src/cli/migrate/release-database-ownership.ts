@@ -3,10 +3,12 @@
  * was lost.
  *
  * Invariant: a database is not released while it holds prepared transactions of the lost home, because no other home
- * would ever commit them or roll them back.
+ * would ever commit them or roll them back. A database that is the home of the app's other databases is never released.
  */
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
+import { isOnServer, otherServersOf } from '../../home/file-locations.ts'
+import { deploymentOf } from '../../home/servers/recovery.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { selectParticipants, resolveDatabases } from '../shell/database-arguments.ts'
@@ -25,6 +27,8 @@ interface Claim {
   readonly owner: string | null
   /** The number of prepared transaction branches that the owning deployment has left in the database. */
   readonly prepared: number
+  /** True if the owner is a home in this very database, and the app has other databases. Such a home is not lost. */
+  readonly isHome: boolean
 }
 
 /**
@@ -45,7 +49,12 @@ export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, 
   const opened: Participant[] = []
   try {
     const claims: Claim[] = []
-    for (const handle of selectParticipants(participants, flags.only)) claims.push(await readClaim(handle, gid, opened))
+    const { databases } = app.definition
+    for (const handle of selectParticipants(participants, flags.only)) {
+      const mayBeHome =
+        handle.engine === 'postgres' && databases.every(isOnServer) && otherServersOf({ databases, home: handle.name }).length > 0
+      claims.push(await readClaim(handle, gid, mayBeHome, opened))
+    }
     const withPrepared = claims.find(({ prepared }) => prepared > 0)
     if (withPrepared !== undefined)
       throw new CliError(
@@ -54,7 +63,7 @@ export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, 
         `${withPrepared.participant.name} holds ${withPrepared.prepared} prepared transactions of ${withPrepared.owner}, which would never be resolved after a release.`,
         'Resolve them first: headrace tx ls.',
       )
-    const owned = claims.filter(({ owner }) => owner !== null)
+    const owned = claims.filter(isReleased)
     const names = owned.map(({ participant, owner }) => `${participant.name} (of ${owner})`).join(', ')
     if (owned.length > 0) {
       const action = `Let any home of ${app.name} take over ${names} (the current home must be permanently lost, or never be started again)`
@@ -62,19 +71,28 @@ export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, 
       if (!(await confirmAction(terminal, { action, yes: flags.yes }))) return exitCodes.failed
     }
     for (const { participant } of owned) await participant.forget([gid])
-    terminal.printJson({ databases: claims.map(({ participant, owner }) => ({ name: participant.name, released: owner !== null, owner })) })
-    for (const { participant, owner } of claims)
-      terminal.print(`${participant.name}  ${owner === null ? 'belonged to no home' : `released; it belonged to ${owner}`}`)
+    terminal.printJson({
+      databases: claims.map((each) => ({ name: each.participant.name, released: isReleased(each), owner: each.owner })),
+    })
+    for (const claim of claims) terminal.print(`${claim.participant.name}  ${describe(claim)}`)
     return exitCodes.ok
   } finally {
     await Promise.allSettled(opened.map((each) => each.close()))
   }
 }
 
-async function readClaim(handle: ParticipantHandle, gid: string, opened: Participant[]): Promise<Claim> {
+const isReleased = ({ owner, isHome }: Claim): boolean => owner !== null && !isHome
+
+function describe({ owner, isHome }: Claim): string {
+  if (owner === null) return 'belonged to no home'
+  return isHome ? `not released; it is the home ${owner}` : `released; it belonged to ${owner}`
+}
+
+async function readClaim(handle: ParticipantHandle, gid: string, mayBeHome: boolean, opened: Participant[]): Promise<Claim> {
   const participant = await handle.connect({ branchesMax: 1 })
   opened.push(participant)
   const [owner = null] = (await participant.decision(gid))?.participants ?? []
   const prepared = owner === null ? [] : await participant.prepared(`${owner}_`)
-  return { participant, owner, prepared: prepared.length }
+  const home = mayBeHome ? await (await import('../../home/move/existing-home.ts')).readExistingHome(participant) : null
+  return { participant, owner, prepared: prepared.length, isHome: home !== null && deploymentOf(home.identity) === owner }
 }

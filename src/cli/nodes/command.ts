@@ -10,7 +10,7 @@ import { remoteNodes } from '../shell/remote-inspections.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 const help = `
-The nodes of an app can share one PostgreSQL database. Each node accepts any
+The nodes of an app can share a home in PostgreSQL. Each node accepts any
 request, and one node, the owner, applies the commands. --url can be any node.
 
 A draining node reports on /readyz that it should get no new requests. If it is

@@ -54,7 +54,7 @@ export async function localOutcome(dataDir: string, command: string, tenant: str
  */
 export async function findHomeFile(data: string): Promise<string> {
   requireReadable(data)
-  const { homesIn } = await import('../../home/sqlite/read-only-home.ts')
+  const { homesIn, readHomeSummary } = await import('../../home/sqlite/read-only-home.ts')
   const [home, ...others] = homesIn(data)
   if (home !== undefined && others.length === 0) return home
   if (home !== undefined)
@@ -65,6 +65,14 @@ export async function findHomeFile(data: string): Promise<string> {
       'Specify one of these files instead of the directory.',
     )
   requireReadableData(data)
+  const [moved] = homesIn(data, true)
+  if (moved !== undefined)
+    throw new CliError(
+      exitCodes.usage,
+      'data-missing',
+      `The home in ${moved} has moved to PostgreSQL${readHomeSummary(moved, true)?.move === 'closed' ? ', unless its move was interrupted' : ''}.`,
+      'A home in PostgreSQL is backed up with its database, and read through a running node. headrace migrate finishes an interrupted move.',
+    )
   const journal = await openLegacyJournal(data)
   journal?.close()
   if (journal !== null)

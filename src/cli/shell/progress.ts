@@ -9,8 +9,8 @@ import { renderLine, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
   readonly done: number
-  /** The 99th percentile of the latency, in milliseconds. NaN until the value is known. */
-  readonly p99Ms: number
+  /** The 99th percentile of the latency, in milliseconds. NaN until the value is known. Omitted if the work has no latency. */
+  readonly p99Ms?: number
   /** A short text to append to the progress line. */
   readonly remark: string
   /** Additional lines below the progress line. They are shown only on a terminal. */
@@ -47,7 +47,8 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
   const rate = rateMeter()
   const line = ({ done, p99Ms, remark }: ProgressState): string => {
     const counted = total === null ? formatCount(done) : `${formatCount(done)}/${formatCount(total)}`
-    const parts = [counted, `${formatCount(rate(done))}/s`, `p99 ${formatDuration(p99Ms)}`, remark].filter((part) => part !== '')
+    const latency = p99Ms === undefined ? '' : `p99 ${formatDuration(p99Ms)}`
+    const parts = [counted, `${formatCount(rate(done))}/s`, latency, remark].filter((part) => part !== '')
     return withBar(terminal, `  ${terminal.style('dim', label.padEnd(7))}  ${parts.join('  ')}`, total === null ? null : done / total)
   }
   return startDrawing(terminal, () => {

@@ -23,9 +23,9 @@ transaction that someone ended manually against its decision.
 
 Pass an app file, or specify each database with --url. Use the names that the
 databases have in the app, because each branch carries its database's name.
-An app's decisions are in its home, a SQLite file, which can be read while a
-node is running. To include a decision log in etcd, specify it by name too
-(--url quorum=etcd://…), or export it from the file.
+An app's decisions are in its home, which only the app file identifies. Home can
+be read while nodes are running. To include a decision log in etcd, specify it
+by name too (--url quorum=etcd://…), or export it from the file.
 
 --url stock=env:STOCK_URL reads the URL from that variable, where other users of
 the machine cannot see the password. PGPASSWORD and MYSQL_PWD also work.

@@ -12,7 +12,6 @@
  * - A decision log is refused if it cannot be the log that a prepared transaction used. With the wrong log, the
  *   transaction would appear undecided.
  */
-import { resolve } from 'node:path'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { protectNotedMarkers } from '../../home/servers/lost-batch-detector.ts'
@@ -20,8 +19,9 @@ import { type Deployment, openDeployment } from '../../transaction/coordinator/d
 import { type Doubt, listDoubts } from '../../transaction/coordinator/in-doubt.ts'
 import { gidPrefix, homeTag, parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
-import { type DatabaseFlags, type SpecifiedDatabases, type SpecifiedLog, resolveDatabases } from '../shell/database-arguments.ts'
-import { type AppHome, acquireHome, readHome } from './open-home.ts'
+import { type DatabaseFlags, type SpecifiedLog, resolveDatabases } from '../shell/database-arguments.ts'
+import { homeOptionsOf } from '../shell/app-home.ts'
+import { openAppHome } from './open-home.ts'
 
 /** The maximum number of commit decisions that are read from each database to discover the names of deployments. */
 const decisionsMax = 10_000
@@ -76,7 +76,8 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, writab
     await Promise.allSettled(closers.map((closer) => closer()))
   }
   try {
-    const home = await openAppHome(specified, flags, writable ? deployment : undefined)
+    const { app } = specified
+    const home = app === null ? null : await openAppHome(app, homeOptionsOf(app, specified, flags.data), writable ? deployment : undefined)
     if (home !== null) closers.push(() => home.close())
     const opened = await openAll(handles)
     closers.push(...opened.map((each) => () => each.close()))
@@ -112,20 +113,6 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, writab
     await close()
     throw error
   }
-}
-
-/** Opens the app's home read-only. If that home belongs to `writableDeployment`, acquires it exclusively for writing instead. */
-async function openAppHome(
-  { app }: SpecifiedDatabases,
-  flags: DatabaseFlags,
-  writableDeployment: string | undefined,
-): Promise<AppHome | null> {
-  if (app === null) return null
-  const dataDir = resolve(flags.data ?? app.definition.options.dataDir)
-  const home = await readHome(app, dataDir)
-  if (home === null || home.deployment !== writableDeployment) return home
-  await home.close()
-  return acquireHome(app, dataDir, home)
 }
 
 async function openAll(handles: readonly ParticipantHandle[]): Promise<Participant[]> {

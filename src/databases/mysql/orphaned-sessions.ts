@@ -1,5 +1,5 @@
 /**
- * Finds the sessions that a dead owner has left on the server. Until `wait_timeout` expires, these sessions keep their
+ * Finds the sessions that a dead or frozen owner has left on the server. Until `wait_timeout` expires, these sessions keep their
  * row locks and prevent the next owner from raising its epoch.
  *
  * Seeing the locks of other sessions requires more privileges than an app has. So each session that runs branches holds
@@ -36,21 +36,13 @@ export const ownerSessionsQuery = (deployment: string): string =>
   `select id from information_schema.processlist
   where id <> connection_id() and cast(db as binary) = cast(database() as binary) and id = is_used_lock(${lockNameSql(deployment, 'id')})`
 
-/**
- * Kills the other MySQL sessions that the app's owners have opened under this deployment name. Returns true if at least
- * one session was killed.
- */
-export async function killOwnerSessions(connection: Connection, deployment: string, options: RunOptions): Promise<boolean> {
+/** Returns the ids of the other sessions that the app's owners have opened under this deployment name. */
+export async function findOwnerSessions(connection: Connection, deployment: string, options: RunOptions): Promise<number[]> {
   const [found] = await connection.run(ownerSessionsQuery(deployment), { ...options, shape: 'the sessions of an owner' })
-  let hasKilled = false
-  for (const { id } of rowsOf(found)) {
-    // The KILL fails if the session has already ended, so errors are ignored.
-    const killing = connection.run(`kill connection ${Number(id)}`, { ...options, shape: 'kill connection' })
-    const wasKilled = await killing.then(
-      () => true,
-      () => false,
-    )
-    hasKilled ||= wasKilled
-  }
-  return hasKilled
+  return rowsOf(found).map(({ id }) => Number(id))
+}
+
+/** Kills the sessions with these ids. Errors are ignored, because KILL fails for a session that has already ended. */
+export async function killSessions(connection: Connection, ids: readonly number[], options: RunOptions): Promise<void> {
+  for (const id of ids) await connection.run(`kill connection ${id}`, { ...options, shape: 'kill connection' }).catch(() => undefined)
 }

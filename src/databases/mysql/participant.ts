@@ -28,8 +28,17 @@ import { refuseEarlierVariables } from './methods/user-variables.ts'
 import { type MethodCall, readerOf } from '../sql/database-method-calls.ts'
 import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/system-tables.ts'
 import { IdentifierQuoter } from '../sql/validate-sql-input.ts'
-import { checkEpochs, decisionInsert, deleteByGid, epochStatements, markedRead, refuseOutdated, xidOf } from './system-tables/statements.ts'
-import { killOwnerSessions, markSession } from './orphaned-sessions.ts'
+import {
+  checkEpochs,
+  decisionInsert,
+  deleteByGid,
+  epochStatements,
+  markedRead,
+  markersRead,
+  refuseOutdated,
+  xidOf,
+} from './system-tables/statements.ts'
+import { findOwnerSessions, killSessions, markSession } from './orphaned-sessions.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { auxiliaryLockWaitS, Pools, type PoolsOptions } from './pools.ts'
@@ -192,6 +201,12 @@ export class MysqlParticipant implements Participant {
     return this.#inSession((query) => findGids(query, gids, (list) => markedRead(this.#pools.layout, list, this.name)))
   }
 
+  async markers(prefix: string, limit: number): Promise<string[]> {
+    checkGid(prefix)
+    const rows = await this.#inSession((query) => query(markersRead(this.#pools.layout, prefix, this.name, limit)))
+    return rows.map(({ gid }) => String(gid))
+  }
+
   async settle(gid: string): Promise<BranchEnd> {
     return this.#prepared.settle(gid)
   }
@@ -253,12 +268,22 @@ export class MysqlParticipant implements Participant {
       await this.#raise(epochs)
     } catch (error) {
       if (!olderAreDead || !HeadraceError.is(error) || error.code !== 'sql-busy') throw error
-      // Stop if a newer owner exists. Its sessions hold the same kind of named locks as the dead owner's sessions, and must not be killed.
       refuseOutdated(epochs, await this.#queryRows(this.#epochStatements(epochs)[1]), this.name)
-      const options = { timeoutMs: this.#options.statementTimeoutMs }
-      if (!(await this.#pools.withConnection((connection) => killOwnerSessions(connection, first.deployment, options)))) throw error
+      await this.terminateOlderOwners(first)
       await this.#raise(epochs)
     }
+  }
+
+  async terminateOlderOwners(epoch: PartitionEpoch): Promise<void> {
+    const options = { timeoutMs: this.#options.statementTimeoutMs }
+    await this.#pools.withConnection(async (connection) => {
+      // The sessions of all owners look alike, but an owner begins no branch before it has raised the epoch. So if the epoch is
+      // still lower after the sessions were listed, all of them belong to older owners.
+      const sessions = await findOwnerSessions(connection, epoch.deployment, options)
+      if (sessions.length === 0) return
+      const [stored] = await connection.run(this.#epochStatements([epoch])[1], { ...options, own: true, shape: 'the epoch' })
+      if (rowsOf(stored).every((row) => Number(row['epoch']) < epoch.epoch)) await killSessions(connection, sessions, options)
+    })
   }
 
   async #raise(epochs: readonly PartitionEpoch[]): Promise<void> {

@@ -61,7 +61,7 @@ export async function checkPostgres(
   if (standby === true || read_only === true)
     report('writable', 'error', standby === true ? 'is a standby and accepts no writes.' : 'is read-only.', 'Use the url of the primary.')
 
-  // If this PostgreSQL database is home, it is the app's only database, so it needs no prepared transactions.
+  // Home commits the decision in its own transaction, so it needs no prepared transactions.
   if (!asHome && prepared_max === 0)
     report(
       'prepare',

@@ -42,10 +42,12 @@ import { SystemSchema } from './system-tables/schema.ts'
 import {
   insertDecisionIfAbsentSql,
   exchangePart,
+  lockEpochsParts,
   uncachedPart,
   cachedPart,
   raiseEpochsPart,
   selectMarked,
+  selectMarkers,
 } from './system-tables/statements.ts'
 import { arrayOf } from './methods/values.ts'
 import { PreparedBranches } from './prepared-branches.ts'
@@ -238,6 +240,10 @@ export class PostgresParticipant implements Participant {
     return (await this.#queryRows(selectMarked, [arrayOf(gids, 'gid'), this.name])).map(({ gid }) => String(gid))
   }
 
+  async markers(prefix: string, limit: number): Promise<string[]> {
+    return (await this.#queryRows(selectMarkers, [prefix, this.name, String(limit)])).map(({ gid }) => String(gid))
+  }
+
   settle(gid: string): Promise<BranchEnd> {
     return this.#prepared.settle(gid)
   }
@@ -299,10 +305,14 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     }
   }
 
+  terminateOlderOwners({ deployment, epoch }: PartitionEpoch): Promise<void> {
+    return this.terminateOlderSessions(lockIdOf(deployment), epoch)
+  }
+
   async raiseEpochs(epochs: readonly PartitionEpoch[], olderAreDead = false): Promise<void> {
     const [first] = epochs
     if (first === undefined) return
-    if (olderAreDead) for (const { deployment, epoch } of epochs) await this.terminateOlderSessions(lockIdOf(deployment), epoch)
+    if (olderAreDead) for (const epoch of epochs) await this.terminateOlderOwners(epoch)
     const { idleTimeoutMs, lockTimeoutMs, statementTimeoutMs } = this.#options
     // Send the whole transaction in one message, so that a lost connection cannot leave an open transaction on the server.
     const parts = [
@@ -321,7 +331,10 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
           await connection.rollBack(this.#callDeadlineMs)
           throw error
         })
-      if (results.at(-2)?.rowCount !== epochs.length) throw epochOutdatedError(`PostgreSQL '${this.name}'`, first)
+      if (results.at(-2)?.rowCount === epochs.length) return
+      const [stored] = await connection.sendPipeline(this.systemSchema.qualifyParts(lockEpochsParts([first])), 'call', this.#callDeadlineMs)
+      const highest = Number(stored?.rows[0]?.['epoch'])
+      throw epochOutdatedError(`PostgreSQL '${this.name}'`, first, highest > first.epoch ? highest : undefined)
     })
   }
 

@@ -17,21 +17,15 @@
 import type { Decision } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { withTimeout } from '../../std/async/timeout.ts'
 import { gidPrefix } from '../../transaction/coordinator/global-transaction-id.ts'
 import type { HomeOptions } from '../contract.ts'
 import { homeServerOf, isOnServer } from '../file-locations.ts'
+import { decisionsMax, resolveBranches } from '../move/resolve-branches.ts'
 import { deploymentOf } from '../servers/recovery.ts'
-import { takeOverServers } from '../servers/two-phase-batch.ts'
 import type { JournalImport } from './import-contract.ts'
 import { importIntoSqlite } from './import-into-sqlite.ts'
 import type { Journal } from './legacy-journal-file.ts'
 import { openLockedJournal, warn } from './open.ts'
-
-/** The maximum time to wait for the databases to close, in milliseconds. */
-const closeMsMax = 5_000
-/** The maximum number of transaction decisions to import. Only the decisions that recovery could not delete are imported. */
-const decisionsMax = 1_000_000
 
 /**
  * Imports the journal (the state file of version 0.1.0) into home, if the data directory has one. If the data is
@@ -94,12 +88,6 @@ function createImport(journal: Journal, options: HomeOptions, outcomesMax: numbe
 }
 
 async function finishServers({ identity, epoch, decisions }: Journal, options: HomeOptions): Promise<Decision[]> {
-  const servers = options.databases.filter(isOnServer)
-  if (servers.length > 0) {
-    // Use the epoch that the next start of Headrace 0.1.0 would use. The import of its journal has not finished, so that version
-    // may still be started on this data again.
-    const { coordinator } = await takeOverServers({ identity, epoch: epoch + 1, decisions }, servers, options)
-    await withTimeout(coordinator.close(), closeMsMax)
-  }
+  await resolveBranches({ identity, epoch, decisions }, options.databases.filter(isOnServer), options)
   return decisions.decisions(gidPrefix(deploymentOf(identity)), decisionsMax)
 }

@@ -8,11 +8,11 @@ import { crc32 } from 'node:zlib'
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
-import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
 import type { BlockedKey, DeadLetter, Entry, StoredEvent, StoredOutcome } from '../contract.ts'
 import { corruptFileError } from '../sqlite/records/checksum.ts'
+import { decisionLogOf } from '../sqlite/decision-log.ts'
 import { AppFile } from '../sqlite/file.ts'
 import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 
@@ -131,7 +131,7 @@ export class Journal {
    * list of files.
    */
   async setState(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
-    await this.#write(() => {
+    this.file.writeSync(() => {
       this.file.statement("update meta set value = ? where name = 'format'").run(formats[state])
       for (const { name } of done) this.file.statement('delete from file where name = ?').run(name)
     })
@@ -226,32 +226,11 @@ export class Journal {
    * deleting a decision requires the journal's file to be open for writing.
    */
   get decisions(): DecisionLog {
-    const table = new DecisionTable(this.file, 'decision')
-    return {
-      name: 'journal',
-      decision: async (gid) => table.find(gid),
-      decisions: async (prefix, limit) => table.list(prefix, limit),
-      decideAbort: (gid, participants) =>
-        this.#write(() => {
-          const found = table.find(gid)
-          const decision = found ?? { gid, verdict: 'abort', participants, decidedAt: Date.now() }
-          if (found === null) table.insert(decision)
-          return decision
-        }),
-      forget: (gids) => this.#write(() => table.forget(gids)),
-    }
+    return decisionLogOf('journal', this.file, 'decision')
   }
 
   close(): void {
     this.file.close()
-  }
-
-  /**
-   * Runs `action` in a write transaction. The transaction is synchronous, so that the concurrent calls that recovery
-   * makes cannot interleave.
-   */
-  async #write<T>(action: () => T): Promise<T> {
-    return this.file.writeSync(action)
   }
 
   #outcomeOf({ crc, ...outcome }: WithChecksum<StoredOutcome>): StoredOutcome {

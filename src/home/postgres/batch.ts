@@ -1,9 +1,9 @@
-/** Implements a batch for a PostgreSQL database that is also home. The whole batch is a single transaction. */
+/** Implements home's transaction of a batch, for a PostgreSQL database that is home. */
 import type { Database } from '../../databases/contract.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Batch, BatchRecord, Committed, KnownId, StoredOutcome } from '../contract.ts'
+import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
 import { BatchFailures } from '../batch-failures.ts'
 
 export interface BatchDependencies {
@@ -13,12 +13,12 @@ export interface BatchDependencies {
   readonly branch: PostgresBranch
   readonly outcomes: ReadonlyMap<string, StoredOutcome>
   readonly waiting: ReadonlyMap<string, KnownId>
-  readonly commit: (record: BatchRecord) => Promise<Committed>
+  readonly commit: DecidingBatch['commit']
   /** Called exactly once, when the batch has ended and the next batch may begin. */
   readonly ended: () => void
 }
 
-export class PostgresBatch implements Batch {
+export class PostgresBatch implements DecidingBatch {
   readonly outcomes: BatchDependencies['outcomes']
   readonly waiting: BatchDependencies['waiting']
   readonly #dependencies: BatchDependencies
@@ -103,11 +103,11 @@ export class PostgresBatch implements Batch {
     return this.#failures.check()
   }
 
-  async commit(record: BatchRecord): Promise<Committed> {
+  async commit(record: BatchRecord, decisions?: BatchDecisions): Promise<Committed> {
     this.#end()
     try {
       if (!this.#waitsForCommit) await this.#failures.check()
-      return await this.#dependencies.commit(record)
+      return await this.#dependencies.commit(record, decisions)
     } catch (error) {
       await this.#dependencies.branch.abort()
       // If a statement that was sent with the commit failed, throw its error, which is more specific than the commit's error.

@@ -196,10 +196,15 @@ export function takeoversOf(ownership: Ownership | null): ServerBatch[] {
  */
 const termOf = ({ owner, epoch }: Row): string => `${String(owner).split(' ')[0]}:${String(epoch)}`
 
-/** Reads home's last batch and the cache keys that were invalidated after batch `since`, from a single snapshot. */
+/**
+ * Reads home's last batch, the cache keys that were invalidated after batch `since`, and the cache keys of the
+ * unfinished batches, from a single snapshot. Only one of the rows has the keys of the unfinished batches.
+ */
 export const invalidatedSince = (since: number): PipelineStatement =>
   query(
-    `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys from headrace.headrace_home as home
+    `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys,
+  (select keys from headrace.headrace_stale where place = -1 and coalesce(later.n, home.batch) = home.batch) as unfinished
+from headrace.headrace_home as home
 left join generate_series(greatest($1::bigint + 1, home.batch - ${invalidationSlots - 1}), home.batch) as later (n) on true
 left join headrace.headrace_stale as stale on stale.place = later.n % ${invalidationSlots} and stale.batch = later.n
 where home.one`,
@@ -220,5 +225,6 @@ export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | nul
   // may be lost. Or so many batches have committed since the last check that their invalidations are no longer stored.
   if (!continues || seen.batch < since.batch || seen.batch - since.batch > invalidationSlots) return { seen, keys: null }
   const lists = rows.flatMap(({ keys }) => (keys === null ? [] : [JSON.parse(String(keys)) as string[] | null]))
+  for (const { unfinished } of rows) if (typeof unfinished === 'string') lists.push(...(JSON.parse(unfinished) as (string[] | null)[]))
   return { seen, keys: lists.includes(null) ? null : (lists as string[][]).flat() }
 }

@@ -33,7 +33,9 @@ import type {
   SharedHome,
   Invalidations,
 } from '../cluster-contract.ts'
-import { closeWithTimeout, retryWhileUnavailable } from '../servers/recovery.ts'
+import { homeServerOf, otherServersOf } from '../file-locations.ts'
+import { closeWithTimeout, probeServer, retryWhileUnavailable } from '../servers/recovery.ts'
+import { withServers } from '../servers/with-servers.ts'
 import { lostBatchesError } from './fenced-writer.ts'
 import type { PostgresHome } from './home.ts'
 import { LostBatchDetector } from './lost-batch-detector.ts'
@@ -56,6 +58,8 @@ const heartbeatTimeoutMs = 2_000
  * notice the missing heartbeats.
  */
 const leaveMsMax = 500
+/** How long a starting node waits for the checks of the app's other databases, in milliseconds. */
+const serverChecksMsMax = 2_000
 
 /**
  * Connects this node to a shared home in PostgreSQL. Throws 'database-claimed', 'database-unfit' or 'queue-differs'.
@@ -70,6 +74,7 @@ export async function sharePostgresHome(
   const participant = (await handle.connect({ branchesMax: connectionsMax, app: options.app })) as PostgresParticipant
   try {
     const deadline = performance.now() + options.databaseWaitMs
+    if (options.isRestart !== true) await checkServers(options)
     const connection = await retryWhileUnavailable(
       async () => {
         await prepareHomeDatabase(participant, options)
@@ -82,7 +87,7 @@ export async function sharePostgresHome(
     )
     return new PostgresCluster(
       participant,
-      handle,
+      options,
       identity,
       connection,
       new LostBatchDetector({ app: options.app, database: participant.name }, lastBatchStore),
@@ -91,6 +96,19 @@ export async function sharePostgresHome(
     await closeWithTimeout(participant)
     throw error
   }
+}
+
+/** The names of the checks that fail on a read-only server. Such a server counts as unavailable, because a failover may be in progress. */
+const readOnlyChecks: readonly unknown[] = ['writable', 'read-only']
+
+const isUnavailable = (error: unknown): boolean =>
+  HeadraceError.is(error) && (error.retryable || readOnlyChecks.includes(error.details?.['check']))
+
+/** Throws if one of the app's other databases responds and is not fit for use. A node starts without a database that is unavailable. */
+async function checkServers(options: HomeOptions): Promise<void> {
+  const checks = otherServersOf(options).map((handle) => probeServer(handle, options.app, serverChecksMsMax))
+  for (const result of await Promise.allSettled(checks))
+    if (result.status === 'rejected' && !isUnavailable(result.reason)) throw result.reason
 }
 
 /**
@@ -105,9 +123,11 @@ interface CacheFlush {
 
 class PostgresCluster implements SharedHome {
   readonly host: string
+  readonly servers: readonly string[]
   timeoutCount = 0
   readonly #participant: PostgresParticipant
   readonly #handle: ParticipantHandle
+  readonly #options: HomeOptions
   readonly #identity: NodeIdentity
   readonly #lossDetector: LostBatchDetector
   readonly #lifetime = new Lifetime(homeClosedError)
@@ -136,14 +156,16 @@ class PostgresCluster implements SharedHome {
 
   constructor(
     participant: PostgresParticipant,
-    handle: ParticipantHandle,
+    options: HomeOptions,
     identity: NodeIdentity,
     connection: PostgresConnection,
     lossDetector: LostBatchDetector,
   ) {
     this.#lossDetector = lossDetector
     this.#participant = participant
-    this.#handle = handle
+    this.#handle = homeServerOf(options) as ParticipantHandle
+    this.#options = options
+    this.servers = otherServersOf(options).map(({ name }) => name)
     this.#identity = identity
     this.#connection = connection
     this.host = connection.localAddress ?? '127.0.0.1'
@@ -194,7 +216,7 @@ class PostgresCluster implements SharedHome {
         check,
         committed: (batch) => this.#lossDetector.committed(batch),
       })
-      return this.#home
+      return await withServers(this.#home, otherServersOf(options), options)
     } catch (error) {
       // Release the advisory lock that shows other nodes that the owner is alive. Errors can be ignored, because a lost session
       // has also lost its lock.
@@ -214,6 +236,11 @@ class PostgresCluster implements SharedHome {
     } finally {
       await closeWithTimeout(participant)
     }
+  }
+
+  async probeServers(): Promise<void> {
+    const { app, statementTimeoutMs } = this.#options
+    await Promise.all(otherServersOf(this.#options).map((handle) => probeServer(handle, app, statementTimeoutMs, this.#lifetime.signal)))
   }
 
   async connectionsLeft(): Promise<number> {

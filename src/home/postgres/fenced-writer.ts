@@ -104,7 +104,7 @@ export class FencedWriter {
 
   /**
    * Commits `changes` together with the work that was already done in `branch`. If this throws, nothing was committed,
-   * except after 'storage-failed', where the result is unknown.
+   * except after 'storage-failed' and 'fenced', where the result is unknown.
    */
   async commit(branch: PostgresBranch, changes: CommitChanges, change: Partial<sql.HomeRow>): Promise<void> {
     const before = this.#row
@@ -120,6 +120,11 @@ export class FencedWriter {
       this.#row = { ...next, epoch: this.#row.epoch }
     }
     this.#dependencies.committed?.(next.batch)
+  }
+
+  /** Makes the next transaction raise home's epoch above this number. */
+  requestEpochAbove(epoch: number): void {
+    this.#epochRequested = Math.max(this.#epochRequested, epoch, this.#row.epoch + 1)
   }
 
   /** Puts the writer into a permanent failed state. Returns the first error that was recorded. */
@@ -161,8 +166,8 @@ export class FencedWriter {
         if (committed) await this.#recount()
         return committed
       } catch (cause) {
-        // Do not throw 'stopping' if the commit's result is unknown, because that code implies that nothing was written.
-        const isClosed = this.#failure?.code === 'stopping'
+        // If the commit's result is unknown, throw only a code that says so. Any other code implies that nothing was written.
+        const isClosed = this.#failure !== null && this.#failure.code !== 'fenced'
         if (unknown && isClosed) throw commitUnknownError(participant.name, 'before home was closed', cause)
         this.throwIfFailed()
         // Nothing was committed. The statement that fences off outdated owners refuses a commit by raising a division-by-zero

@@ -73,6 +73,9 @@ export const saveSchedules = (text: string): PipelineStatement => write('update 
 
 export const saveLocation = (): PipelineStatement => write(`update headrace.headrace_home set location = ${currentLocation} where one`)
 
+/** Records a location that no database has, so that `perform` stays paused. */
+export const markAsCopy = (): PipelineStatement => write("update headrace.headrace_home set location = '0/0/0/copy' where one")
+
 export const insertFollowUps = (rows: readonly StoredFollowUp[]): PipelineStatement =>
   write(
     `insert into headrace.headrace_follow_up (number, lane, due, name, command, body)

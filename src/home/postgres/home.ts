@@ -1,12 +1,17 @@
 /**
  * Implements home in the app's PostgreSQL database. Headrace's tables are in the same database as the user's tables, so
- * one transaction commits a whole batch, and the node stores nothing on its own disk.
+ * one transaction commits a whole batch, and the node stores nothing on its own disk. If the app has other databases,
+ * that transaction also stores the decision for them (`home/servers`).
  *
  * Beginning a batch and committing it each take one pipelined message to the server:
  *
  *   begin    BEGIN, an advisory lock that contains the epoch, and a lookup of the ids that may already exist (outcomes.ts)
  *   commit   outcomes, commands, events, the fence (fenced-writer.ts) and COMMIT
  */
+import { randomInt } from 'node:crypto'
+import type { DecisionLog } from '../../databases/participant-contract.ts'
+import { decisionPart } from '../../databases/postgres/system-tables/statements.ts'
+import { publish } from '../../std/diagnostics.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpochLock } from '../../databases/postgres/epoch-locks.ts'
@@ -22,6 +27,10 @@ import {
   type Batch,
   type BlockedKey,
   type DeadLetter,
+  type DecidingBatch,
+  type DecidingHome,
+  defaultHomeName,
+  type InheritedBatch,
   type Entry,
   type BlockedCleanup,
   type HistoryStore,
@@ -47,9 +56,11 @@ import {
   zeroIfClosed,
 } from '../batch-failures.ts'
 import type { FollowUpChanges, FollowUpStore } from '../follow-up-contract.ts'
+import { otherServersOf, serverNamesOf } from '../file-locations.ts'
 import { closeWithTimeout } from '../servers/recovery.ts'
 import { PostgresBatch } from './batch.ts'
 import { CommitChanges, type WriteRotation } from './commit-statement-collector.ts'
+import { decisionLog } from './decision-log.ts'
 import { OutcomeExpiry } from './expiry.ts'
 import { type FencedWriter, runLongRead } from './fenced-writer.ts'
 import { followUpReads } from './follow-ups.ts'
@@ -60,12 +71,25 @@ import { type RunQuery, outcomesOf, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './id-fingerprint-loader.ts'
 import * as sql from './statements.ts'
 import { outcomeCountOf } from './table-rotation.ts'
+import { UnfinishedBatches } from './unfinished-batches.ts'
 
 /**
  * How often the owner looks for id fingerprints (hashes of command ids) to save, in milliseconds. Fingerprints are
  * saved for each completed segment (group of consecutive outcomes) of an outcome table.
  */
 const pagesEveryMs = 1_000
+/** How often an idle owner removes the finished batches from home, so that their query results are cached again, in milliseconds. */
+const finishedEveryMs = 250
+/**
+ * How long an inherited batch waits for a database that this version of the app does not have, in milliseconds. During
+ * a deployment, a node that has the database takes over within this time. Otherwise the database has left the app.
+ */
+const unknownDatabaseMsMax = 60_000
+/**
+ * An owner's epoch on the other servers is home's epoch times this number, plus a random part. Home's epoch alone would
+ * not do: it rises while the owner runs, and it repeats after a failover that loses a takeover.
+ */
+export const serverEpochsPerEpoch = 2 ** 16
 
 /** The state that was read from home when it was opened (see start.ts). */
 export interface StartState {
@@ -75,9 +99,13 @@ export interface StartState {
   readonly writer: FencedWriter
   readonly interrupted: boolean
   readonly lastAttempted: Entry | null
+  readonly unfinished: readonly sql.UnfinishedBatch[]
 }
 
-export class PostgresHome implements Home {
+export class PostgresHome implements DecidingHome {
+  readonly identity: string
+  readonly epoch: number
+  readonly decisions: DecisionLog
   readonly firstPosition: number
   readonly redone = 0
   readonly shared = true
@@ -85,6 +113,7 @@ export class PostgresHome implements Home {
   readonly lastAttempted: Entry | null
   readonly followUps: FollowUpStore
   readonly history: HistoryStore
+  readonly #app: string
   readonly #participant: PostgresParticipant
   readonly #names: ReadonlySet<string>
   readonly #statementTimeoutMs: number
@@ -94,23 +123,25 @@ export class PostgresHome implements Home {
   readonly #lifetime = new Lifetime(homeClosedError)
   readonly #outcomes: PostgresOutcomes
   readonly #expiry: OutcomeExpiry
+  readonly #unfinished: UnfinishedBatches
   readonly #runQuery: RunQuery = (parts) => this.#read(...parts)
-  #batch: Batch | null = null
+  #batch: DecidingBatch | null = null
 
-  constructor({ participant, identity, lock, writer, interrupted, lastAttempted }: StartState, options: HomeOptions) {
+  constructor({ participant, identity, lock, writer, interrupted, lastAttempted, unfinished }: StartState, options: HomeOptions) {
     const { app, databases, outcomeRetentionMs: retentionMs, statementTimeoutMs } = options
+    this.identity = identity
+    this.epoch = writer.row.epoch * serverEpochsPerEpoch + randomInt(serverEpochsPerEpoch)
+    this.decisions = decisionLog(defaultHomeName(serverNamesOf(options)), participant, (build) => this.#writeBetweenBatches(build))
     this.firstPosition = writer.row.position + 1
     this.interrupted = interrupted
     this.lastAttempted = lastAttempted
     this.followUps = {
       ...followUpReads(participant, writer),
-      change: async (followUps, position) => {
-        const build: BuildCommit<void> = async (changes) => ({ result: changes.changeFollowUps(followUps), position })
-        // These commits alternate with batches. With another lock timeout than theirs, each would cost two more round trips.
-        return this.#write(build, rowWaitMs).catch((error: unknown) => Promise.reject(lockAsBusy(error)))
-      },
+      change: (followUps, position) =>
+        this.#writeBetweenBatches(async (changes) => ({ result: changes.changeFollowUps(followUps), position })),
     }
     this.history = historyReads(this.#runQuery, () => writer.row.rotation)
+    this.#app = app
     this.#participant = participant
     this.#names = new Set(databases.map(({ name }) => name))
     this.#statementTimeoutMs = statementTimeoutMs
@@ -123,6 +154,49 @@ export class PostgresHome implements Home {
     const source = { app, identity, participant, writer, lifetime }
     detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(new Promise(setImmediate)))))
     lifetime.every(pagesEveryMs, 'idle', () => this.#runInBackground(writePages({ ...source, outcomes, write })))
+    this.#unfinished = new UnfinishedBatches(unfinished)
+    lifetime.onClose(() => this.#unfinished.close())
+    if (unfinished.length > 0) lifetime.after(unknownDatabaseMsMax, 'idle', () => this.#giveUpUnknownDatabases(options))
+    if (unfinished.length > 0 || otherServersOf(options).length > 0) lifetime.every(finishedEveryMs, 'idle', () => this.#removeFinished())
+  }
+
+  get inherited(): readonly InheritedBatch[] {
+    return this.#unfinished.inherited
+  }
+
+  markFinished(gid: string): void {
+    this.#unfinished.markFinished(gid)
+  }
+
+  markRecovered(database: string): void {
+    this.#unfinished.markRecovered(database)
+  }
+
+  async stopAsOutdated(refusal: HeadraceError): Promise<void> {
+    this.#writer.requestEpochAbove(Math.floor(Number(refusal.details?.['highest'] ?? 0) / serverEpochsPerEpoch))
+    try {
+      await this.probe()
+      const message = `Another database has seen a later owner than PostgreSQL '${this.#participant.name}' knows of. Home was restored or has failed over, or a copy of home uses the same database. This node takes over again.`
+      publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message }))
+    } catch {
+      // Normally the later owner exists, and has fenced this owner. Otherwise the next owner gets the same refusal.
+    }
+    this.#writer.fail(new HeadraceError('fenced', refusal.message, { cause: refusal }))
+  }
+
+  /** Any commit removes the finished batches. Errors are ignored, because the next call retries and other code reports them. */
+  async #removeFinished(): Promise<void> {
+    if (!this.#unfinished.hasFinished || this.#writeLock.acquired > 0) return
+    await this.#writeBetweenBatches(async () => ({ result: undefined })).catch(() => undefined)
+  }
+
+  #giveUpUnknownDatabases(options: HomeOptions): void {
+    for (const database of new Set(this.inherited.flatMap(({ databases }) => databases))) {
+      if (otherServersOf(options).some(({ name }) => name === database)) continue
+      const message = `The last batch that wrote to database '${database}' may still be prepared there, but the app no longer has that database. The outcomes of the batch are reported anyway. An owner whose app has the database would commit the batch there.`
+      publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message, details: { database } }))
+      this.markRecovered(database)
+    }
   }
 
   /** Awaits a background task. Ignores the task's error if home has been closed or has failed. */
@@ -189,7 +263,7 @@ export class PostgresHome implements Home {
     })
   }
 
-  async begin(_databases: readonly string[], ids: readonly string[], mayDefer = false): Promise<Batch> {
+  async begin(_databases: readonly string[], ids: readonly string[], mayDefer = false): Promise<DecidingBatch> {
     this.#lifetime.throwIfClosed()
     await this.#writeLock.acquire()
     let branch: PostgresBranch | null = null
@@ -204,14 +278,18 @@ export class PostgresHome implements Home {
         names: this.#names,
         branch,
         ...known,
-        commit: async (record) => {
+        commit: async (record, decisionsOf) => {
           const changes = new CommitChanges(this.#writer.counts)
           const { parts, rotation } = this.#outcomes.insert(this.#writer.row.rotation, record.outcomes, this.#writer.openMs)
           changes.add(...parts)
           changes.record(record)
-          if (record.stale.length > 0) changes.add(sql.insertInvalidations(this.#writer.row.batch + 1, record.stale))
+          const number = this.#writer.row.batch + 1
+          const decisions = decisionsOf?.(number) ?? []
+          changes.add(...decisions.map(decisionPart))
+          const committed = this.#unfinished.addToCommit(changes, number, record, decisions[0])
           crashPoint('commit.before-decision')
           await this.#writer.commit(ownBranch, changes, { position: record.position, tried: null, rotation })
+          committed()
           crashPoint('commit.after-decision')
           return { version: this.#writer.row.batch, visible: null }
         },
@@ -470,6 +548,11 @@ export class PostgresHome implements Home {
     return this.#commit(build, lockTimeoutMs)
   }
 
+  /** Like `#write`, for commits that alternate with batches. With another lock timeout than theirs, each would cost two more round trips. */
+  #writeBetweenBatches<T>(build: BuildCommit<T>): Promise<T> {
+    return this.#write(build, rowWaitMs).catch((error: unknown) => Promise.reject(lockAsBusy(error)))
+  }
+
   async #commit<T>(build: BuildCommit<T>, lockTimeoutMs?: number): Promise<T> {
     await this.#writeLock.acquire()
     let branch: PostgresBranch | null = null
@@ -482,7 +565,9 @@ export class PostgresHome implements Home {
       changes.add(holdEpochLock(this.#lock, this.#writer.row.epoch))
       const { result, ...rowChange } = await build(changes)
       branch = await this.#writer.begin(lockTimeoutMs)
+      const committed = this.#unfinished.addToCommit(changes, this.#writer.row.batch + 1)
       await this.#writer.commit(branch, changes, rowChange)
+      committed()
       return result
     } catch (error) {
       await branch?.abort()

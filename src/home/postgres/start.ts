@@ -161,10 +161,11 @@ async function takeOver(
   const waitMs = Math.min(lockTimeoutMs, Math.ceil(statementTimeoutMs / 2))
   const branch = await participant.begin({ gid: 'home', statementTimeoutMs, lockTimeoutMs: waitMs })
   try {
-    const [, selected, heartbeats] = await branch.query([
+    const [, selected, heartbeats, unfinished] = await branch.query([
       sql.endIfIdle(idleMsMax),
       sql.selectHomeForUpdate(),
       lockOwnerHeartbeat(),
+      sql.unfinishedBatches(),
       ...readChecks(),
     ])
     const row = selected?.rows[0]
@@ -204,6 +205,7 @@ async function takeOver(
       lock,
       writer: new FencedWriter({ participant, initialRow: homeRow, lock, statementTimeoutMs, committed }, counts),
       lastAttempted: lastAttempted[0] ?? null,
+      unfinished: sql.unfinishedBatchesIn(unfinished?.rows ?? []),
     }
   } catch (error) {
     await branch.abort()
@@ -214,7 +216,7 @@ async function takeOver(
     if (created?.rows.length === 1) throw new HeadraceError('home-taken')
     throw new HeadraceError(
       'database-claimed',
-      `PostgreSQL '${name}' belongs to the app '${app}', whose home is a SQLite file. Start the app on that file. If the file is permanently lost, release the database with headrace migrate --release.`,
+      `PostgreSQL '${name}' belongs to the app '${app}', whose home is a SQLite file or another database. Start the app on that home, or move the file's home here: name this database as home, and run headrace migrate with the app's data directory (--data). If that home is permanently lost, release the database with headrace migrate --release.`,
       { details: { database: name }, cause: error },
     )
   }

@@ -12,7 +12,7 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { arrayOf } from '../../databases/postgres/methods/values.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
-import type { BlockedKey, DeadLetter, Entry, KnownId, ParkedPage, QueuedEvent, StoredEvent } from '../contract.ts'
+import type { BlockedKey, DeadLetter, Entry, InheritedBatch, KnownId, ParkedPage, QueuedEvent, StoredEvent } from '../contract.ts'
 import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../dead-events.ts'
 import { serializeRotation, type TableRotation } from './table-rotation.ts'
 
@@ -88,12 +88,12 @@ export const insertHome = (
   identity: string,
   secret: string,
   node: string,
-  { owner, position, rotation, closed }: HomeRow,
+  { owner, epoch, batch, position, rotation, closed }: HomeRow,
   queue: string | null,
 ): PipelineStatement =>
   write(
     `insert into headrace.headrace_home (app, identity, secret, node, owner, newer_owner, epoch, batch, position, open_ms, turns, closed, queue)
-values ($1, $2, $3, $4, $5, $5, 1, 0, $8, 0, $6, $9, $7)`,
+values ($1, $2, $3, $4, $5, $5, $10, $11, $8, 0, $6, $9, $7)`,
     app,
     identity,
     secret,
@@ -103,6 +103,8 @@ values ($1, $2, $3, $4, $5, $5, 1, 0, $8, 0, $6, $9, $7)`,
     queue,
     position,
     closed,
+    epoch,
+    batch,
   )
 
 export const takeOverHome = (node: string, { owner, epoch }: HomeRow, queue: string | null): PipelineStatement =>
@@ -132,6 +134,9 @@ export const ownedBy = (owner: string): PipelineStatement =>
 export const positions = (): PipelineStatement => query('select positions from headrace.headrace_home where one')
 
 export const savePositions = (text: string): PipelineStatement => write('update headrace.headrace_home set positions = $1 where one', text)
+
+export const deleteDecisions = (gids: readonly string[]): PipelineStatement =>
+  uncachedQuery('delete from headrace.headrace_decision where gid = any($1::text[])', list(gids))
 
 // Statements for waiting commands.
 
@@ -427,10 +432,33 @@ export const invalidationSlots = 1024
 /** If a batch invalidates more cache keys than this, home stores null instead, which invalidates all keys. */
 const invalidatedKeysMax = 10_000
 
-export const insertInvalidations = (batch: number, keys: readonly string[]): PipelineStatement =>
+export const boundedKeys = (keys: readonly string[] | null): readonly string[] | null =>
+  keys === null || keys.length > invalidatedKeysMax ? null : keys
+
+export const insertInvalidations = (batch: number, keys: readonly string[] | null): PipelineStatement =>
   write(
     'insert into headrace.headrace_stale (place, batch, keys) values ($1, $2, $3) on conflict (place) do update set batch = excluded.batch, keys = excluded.keys',
     batch % invalidationSlots,
     batch,
-    JSON.stringify(keys.length > invalidatedKeysMax ? null : keys),
+    JSON.stringify(boundedKeys(keys)),
   )
+
+// Two further rows of that table record the unfinished batches (unfinished-batches.ts). The row at place -1 has the keys of each
+// batch, which every node reads often. The row at place -2 has everything else, which only a new owner reads.
+
+export type UnfinishedBatch = Omit<InheritedBatch, 'ended'>
+
+export const saveUnfinishedBatches = (batches: readonly UnfinishedBatch[]): PipelineStatement =>
+  write(
+    'insert into headrace.headrace_stale (place, batch, keys) values (-1, 0, $1), (-2, 0, $2) on conflict (place) do update set keys = excluded.keys',
+    JSON.stringify(batches.map(({ stale }) => stale)),
+    JSON.stringify(batches.map(({ stale: _, ...rest }) => rest)),
+  )
+
+export const unfinishedBatches = (): PipelineStatement =>
+  query('select keys from headrace.headrace_stale where place < 0 order by place desc')
+
+export function unfinishedBatchesIn(rows: readonly Row[]): UnfinishedBatch[] {
+  const [keys = [], batches = []] = rows.map((row) => JSON.parse(String(row['keys'])) as unknown[])
+  return batches.map((batch, index) => ({ ...(batch as UnfinishedBatch), stale: keys[index] as string[] | null }))
+}

@@ -20,30 +20,33 @@ export interface NotedBatch {
   readonly gid: string
   /** The epoch of the owner that committed the batch. */
   readonly epoch: number
+  /** The names of the other servers that the batch wrote to. */
+  readonly others?: readonly string[]
 }
 
 /** Orders batches by epoch first, because a home that was restored from a backup reuses the numbers of its lost batches. */
 export const compareBatches = (a: NotedBatch, b: NotedBatch): number => a.epoch - b.epoch || a.batch - b.batch
 
 export class BatchNotes {
-  readonly #prefix: string
+  /** The start of the name of every row of this kind. */
+  readonly prefix: string
 
   constructor(kind: 'note' | 'watermark', deployment: string, server: string) {
-    this.#prefix = `${kind}_${deployment}_${nameTag(server)}_`
+    this.prefix = `${kind}_${deployment}_${nameTag(server)}_`
   }
 
   nameOf({ batch, epoch }: NotedBatch): string {
-    return `${this.#prefix}${epoch.toString(36)}x${batch}`
+    return `${this.prefix}${epoch.toString(36)}x${batch}`
   }
 
   rowOf(noted: NotedBatch): Decision {
-    const { batch, at, gid, epoch } = noted
+    const { batch, at, gid, epoch, others = [] } = noted
     // This row records a batch, but is stored in the table of decisions, whose rows are listed in the order of `decidedAt`. Put
     // the batch number into that field instead of a time, because the wall clock can go backwards.
     return {
       gid: this.nameOf(noted),
       verdict: 'abort',
-      participants: [gid, String(at), String(epoch)],
+      participants: [gid, String(at), String(epoch), ...others],
       decidedAt: batch,
     }
   }
@@ -53,12 +56,13 @@ export class BatchNotes {
    * in home, which record each batch that wrote to this database server, or the watermarks on that server.
    */
   async readFrom(log: Pick<DecisionLog, 'decisions'>): Promise<NotedBatch[]> {
-    const rows = await log.decisions(this.#prefix, pageMax)
-    return rows.map(({ participants: [gid = '', at, epoch], decidedAt }) => ({
+    const rows = await log.decisions(this.prefix, pageMax)
+    return rows.map(({ participants: [gid = '', at, epoch, ...others], decidedAt }) => ({
       batch: decidedAt,
       at: Number(at),
       gid,
       epoch: Number(epoch),
+      others,
     }))
   }
 }

@@ -1,6 +1,6 @@
 /**
  * Detects and logs that a database server other than home has lost batches, for example after a failover to a lagging
- * replica. For a home on a server, see home/postgres/lost-batch-detector.ts.
+ * replica. Also logs that home has lost batches that the server still has.
  *
  * Each batch records itself twice: with a *note* in home, and with a *commit marker* on the server. A *watermark* on
  * the server says that every batch up to a number is present or was reported as lost (batch-watermarks.ts). Only this
@@ -19,7 +19,7 @@ import type { Decision, DecisionLog, Participant } from '../../databases/partici
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
-import { gidPrefix } from '../../transaction/coordinator/global-transaction-id.ts'
+import { gidPrefix, parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
 import { BatchNotes, compareBatches, type NotedBatch, pageMax } from './batch-watermarks.ts'
 import { reportLostBatches } from '../lost-batch-warning.ts'
 
@@ -34,6 +34,8 @@ export interface LossDetectorDependencies {
   readonly deployment: string
   readonly epoch: number
   readonly home: DecisionLog
+  /** The name by which operators know home. */
+  readonly homeName: string
 }
 
 type Server = Participant & Required<Pick<Participant, 'marked' | 'exchange'>>
@@ -101,6 +103,7 @@ export class ServerLossDetector {
    */
   async start(lifetime: Lifetime): Promise<void> {
     await this.#compare([])
+    await this.#reportHomeLoss()
     this.#isOwned = true
     // Errors are ignored here, because other code reports an unavailable server.
     const compare = (): Promise<void> => this.#compare('orphans').catch(() => {})
@@ -112,8 +115,9 @@ export class ServerLossDetector {
    * Returns a row that records that a batch wrote to this database server. Home must commit the row with that batch, so
    * that it can be detected if the server loses the batch.
    */
-  noteOf({ gid, decidedAt }: Decision, batch: number): Decision {
-    return this.#notes.rowOf({ batch, at: decidedAt, gid, epoch: this.#dependencies.epoch })
+  noteOf({ gid, decidedAt, participants }: Decision, batch: number): Decision {
+    const others = participants.filter((name) => name !== this.#server.name)
+    return this.#notes.rowOf({ batch, at: decidedAt, gid, epoch: this.#dependencies.epoch, others })
   }
 
   /**
@@ -130,7 +134,6 @@ export class ServerLossDetector {
         isLast = notes.length < pageMax
         const found = await this.#find(notes)
         this.#reportServerLoss(found)
-        if (isLast && !this.#isOwned) this.#reportHomeLoss(found, notes.at(-1))
         const gids = new Set(wanted === 'orphans' ? await this.#orphans(found) : isLast ? wanted : [])
         const mustWait = found.open.some(({ gid }) => !isLast || gids.has(gid))
         if (mustWait) gids.clear()
@@ -214,24 +217,37 @@ export class ServerLossDetector {
     const [first, last] = [lost[0], lost.at(-1)]
     if (first === undefined || last === undefined) return
     const before = [...watermarks, ...present].findLast(({ batch }) => batch < first.batch)
+    const ahead = [...new Set([this.#dependencies.homeName, ...lost.flatMap(({ others = [] }) => others)])]
     const why =
       'the database was restored, or a standby that was behind took over. Home records the commands of these batches as committed, so resending them changes nothing.'
-    this.#reportLoss(before, last, (range) => `Database '${this.#server.name}' has lost its part of batches ${range}: ${why}`)
+    this.#reportLoss(before, last, ahead, (range) => `Database '${this.#server.name}' has lost its part of batches ${range}: ${why}`)
   }
 
   /**
-   * Logs that home has lost batches that another database server still has. That server's watermark (its last verified
-   * batch) stays unchanged until the next batch, because an operator may still restore the correct home.
+   * Logs that home has lost batches that the server still has, as shown by its watermark or by its latest commit
+   * markers. These rows stay unchanged until the next batch, because an operator may still restore the correct home.
    */
-  #reportHomeLoss({ watermarks }: Comparison, newest: NotedBatch | undefined): void {
-    const last = watermarks.at(-1)
-    if (last === undefined || (newest !== undefined && compareBatches(last, newest) <= 0)) return
+  async #reportHomeLoss(): Promise<void> {
+    const { name } = this.#server
+    // Read the server first. Home then has a note of each batch that was read, or of a later one, even if a newer owner is writing.
+    const watermark = (await this.#watermarks.readFrom(this.#server)).sort(compareBatches).at(-1)
+    const markers = (await this.#server.markers?.(gidPrefix(this.#dependencies.deployment), pageMax)) ?? []
+    const newest = (await this.#notes.readFrom(this.#dependencies.home)).at(-1)
+    const known = [watermark, newest]
+      .filter((each) => each !== undefined)
+      .sort(compareBatches)
+      .at(-1)
+    if (known === undefined) return
+    // A marker does not record its batch number, so the markers give only a lower bound for the last lost batch.
+    const later = markers.filter((gid) => isLaterGid(gid, known.gid)).length
+    if (later === 0 && newest !== undefined && compareBatches(known, newest) === 0) return
+    const last = later === 0 ? known : { ...known, batch: known.batch + later, at: Date.now() }
     const before = newest !== undefined && newest.batch < last.batch ? newest : undefined
-    const why = `home was restored, and is older than database '${this.#server.name}'. If the commands of these batches are resent, they are applied again, although that database already has their rows.`
-    this.#reportLoss(before, last, (range) => `Home has lost batches ${range}, and any later ones: ${why}`)
+    const why = `home was restored, or a standby that was behind took over, and is older than database '${name}'. If the commands of these batches are resent, they are applied again, although that database already has their rows.`
+    this.#reportLoss(before, last, [name], (range) => `Home has lost batches ${range}, and any later ones: ${why}`)
   }
 
-  #reportLoss(before: NotedBatch | undefined, last: NotedBatch, sentence: (range: string) => string): void {
+  #reportLoss(before: NotedBatch | undefined, last: NotedBatch, ahead: readonly string[], sentence: (range: string) => string): void {
     const lostFrom = before === undefined ? null : before.batch + 1
     const lostAfter = before === undefined ? null : new Date(before.at).toISOString()
     const lostUntil = new Date(last.at).toISOString()
@@ -239,16 +255,23 @@ export class ServerLossDetector {
       before === undefined
         ? `up to ${last.batch}, committed until ${lostUntil}`
         : `${lostFrom} to ${last.batch}, committed between ${lostAfter} and ${lostUntil}`
-    const message = `${sentence(range)} Compare the databases, and repair the rows.`
+    const message = `${sentence(range)} Ahead: ${ahead.map((name) => `'${name}'`).join(', ')}. Compare the databases, and repair the rows.`
     if (message === this.#lastMessage) return
     this.#lastMessage = message
-    const details = { database: this.#server.name, lostFrom, lostTo: last.batch, lostAfter, lostUntil }
+    const details = { database: this.#server.name, lostFrom, lostTo: last.batch, lostAfter, lostUntil, ahead }
     reportLostBatches(this.#dependencies.app, message, details)
   }
 
   #notComparedError(): HeadraceError {
     return new HeadraceError('engine-unavailable', `It is not known yet whether database '${this.#server.name}' has every batch.`)
   }
+}
+
+/** Returns true if the first transaction began after the second. Both are batches of one app. */
+function isLaterGid(gid: string, other: string): boolean {
+  const [a, b] = [parseGid(gid), parseGid(other)]
+  if (a === null || b === null) return false
+  return a.incarnation === b.incarnation ? a.number > b.number : (a.epoch ?? 0) > (b.epoch ?? 0)
 }
 
 /**

@@ -1,15 +1,18 @@
-/**
- * Prepares the app's database servers when a node starts. Before the node accepts a command, it claims the databases
- * for its home, and resolves the transactions that earlier starts left in doubt.
- */
+/** Claims and checks the app's database servers, and retries calls while a server is unavailable. */
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
-import type { DecidingHome, HomeOptions } from '../contract.ts'
-import { type Decision, type PartitionEpoch, type Participant, preventsStart } from '../../databases/participant-contract.ts'
+import type { HomeOptions } from '../contract.ts'
+import { homeServerOf } from '../file-locations.ts'
+import {
+  type Decision,
+  type Finding,
+  type Participant,
+  type ParticipantHandle,
+  preventsStart,
+} from '../../databases/participant-contract.ts'
 import { retry, isRetryable } from '../../std/async/retry.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
-import type { Coordinator } from '../../transaction/coordinator-contract.ts'
 
 /** The initial and the maximum delay between retries on an unavailable database, in milliseconds. */
 const retryBaseMs = 50
@@ -53,45 +56,14 @@ export const noteOf = (gid: string, values: readonly string[]): Decision => ({
   decidedAt: Date.now(),
 })
 
-/**
- * Claims the databases for this home, and resolves the transactions that earlier starts left in doubt. Then raises the
- * epoch, so that late statements from earlier owners are refused.
- */
-export async function takeOver(coordinator: Coordinator, home: Pick<DecidingHome, 'epoch'>, options: HomeOptions): Promise<PartitionEpoch> {
-  const startedAt = performance.now()
-  const { name: deployment, participants } = coordinator.deployment
-  const epoch: PartitionEpoch = { deployment, partition: 0, epoch: home.epoch }
-  const refused = new AbortController()
-  const stopped = AbortSignal.any([refused.signal, ...(options.stopping === undefined ? [] : [options.stopping])])
-  const withRetry = <T>(call: () => Promise<T>): Promise<T> =>
-    retryWhileUnavailable(call, startedAt + options.databaseWaitMs, { ...options, stopping: stopped })
-  try {
-    await Promise.all([...participants.values()].map((participant) => withRetry(() => claim(participant, options, deployment))))
-    await withRetry(async () => {
-      const { away: unavailable, waiting } = await coordinator.recover()
-      const [why] = Object.values(unavailable)
-      if (why !== undefined) throw why
-      if (waiting.length > 0)
-        throw new HeadraceError(
-          'engine-unavailable',
-          `${waiting.length} transactions from an earlier start are still in doubt: ${waiting[0]}.`,
-        )
-    })
-    await Promise.all([...participants.values()].map((participant) => withRetry(() => participant.raiseEpochs([epoch], true))))
-    return epoch
-  } catch (error) {
-    refused.abort()
-    throw error
-  }
-}
-
-async function claim(participant: Participant, options: HomeOptions, deployment: string): Promise<void> {
+/** Claims the database for this home, and checks it. Throws 'database-claimed' or 'database-unfit'. */
+export async function claim(participant: Participant, options: HomeOptions, deployment: string): Promise<void> {
   const { name } = participant
   const [owner] = (await participant.decideAbort(claimGidOf(options.app), [deployment])).participants
   if (owner !== deployment) {
     throw new HeadraceError(
       'database-claimed',
-      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${options.dataDir} is ${deployment}. Start on the data folder that the app had before (--data, or dataDir). If this database was the app's only database, the app's home is inside it, and the app cannot have another home. If that home is permanently lost, release the database with headrace migrate --release.`,
+      `Database '${name}' belongs to another home of the app '${options.app}' (${owner}); the home of ${homeServerOf(options) === undefined ? options.dataDir : `PostgreSQL '${options.home}'`} is ${deployment}. If that home is a file, start on the data folder that the app had before (--data, or dataDir), or move the home to PostgreSQL with headrace migrate. If that home is in PostgreSQL, name its database as home. If that home is permanently lost, release the database with headrace migrate --release.`,
       { details: { database: name, owner, home: deployment } },
     )
   }
@@ -108,25 +80,42 @@ export async function checkPrerequisites(
   checkReachable: () => Promise<void>,
   asHome = false,
 ): Promise<void> {
-  const { name } = participant
-  let findings = await participant.check(asHome)
-  // The check of the database's setup also reports an error if the connection is merely lost during the check. So repeat the
-  // check before refusing the database.
-  for (let checks = 1; checks < checksMax && findings.some(preventsStart); checks++) {
-    await checkReachable()
-    findings = await participant.check(asHome)
-  }
-  for (const finding of findings) {
-    const { level, message, remedy = '' } = finding
-    if (level === 'ok') continue
-    const text = `Database '${name}': ${message} ${remedy}`.trimEnd()
-    if (preventsStart(finding)) {
-      await checkReachable()
-      throw new HeadraceError('database-unfit', text, { details: { database: name } })
-    }
-    publish('headrace:notice', () => ({ app, level: level === 'error' ? 'error' : 'warn', message: text }))
+  for (const finding of await findingsIfFit(participant, checkReachable, asHome)) {
+    const level = finding.level === 'error' ? 'error' : 'warn'
+    if (finding.level !== 'ok') publish('headrace:notice', () => ({ app, level, message: describe(participant, finding) }))
   }
 }
+
+/** Throws if an owner on this machine could not use the database now. Changes and logs nothing. */
+export async function probeServer(handle: ParticipantHandle, app: string, timeoutMs: number, signal?: AbortSignal): Promise<void> {
+  const participant = await handle.connect({ branchesMax: 1, app })
+  const checkReachable = async (): Promise<void> => void (await participant.decision(claimGidOf(app)))
+  const giveUp = (): never => {
+    throw new HeadraceError('engine-unavailable', `Database '${handle.name}' does not respond.`)
+  }
+  try {
+    const checked = checkReachable().then(() => findingsIfFit(participant, checkReachable, false))
+    await withTimeout(withAbort(checked, signal, giveUp), timeoutMs, giveUp)
+  } finally {
+    await closeWithTimeout(participant)
+  }
+}
+
+async function findingsIfFit(participant: Participant, checkReachable: () => Promise<void>, asHome: boolean): Promise<Finding[]> {
+  for (let checks = 1; ; checks++) {
+    const findings = await participant.check(asHome)
+    const problem = findings.find(preventsStart)
+    if (problem === undefined) return findings
+    // The check also reports an error if the connection is merely lost meanwhile. So repeat it before refusing the database.
+    await checkReachable()
+    if (checks === checksMax)
+      throw new HeadraceError('database-unfit', describe(participant, problem), {
+        details: { database: participant.name, check: problem.name },
+      })
+  }
+}
+
+const describe = ({ name }: Participant, { message, remedy = '' }: Finding): string => `Database '${name}': ${message} ${remedy}`.trimEnd()
 
 /** Closes a participant, but stops waiting if its server does not respond. */
 export async function closeWithTimeout(participant: Pick<Participant, 'close'>): Promise<void> {

@@ -35,9 +35,9 @@ export interface CheckedFile {
 
 /**
  * Checks a SQLite file and opens it read-only. Throws 'data-corrupt', 'data-diverged', 'data-version',
- * 'database-claimed' or 'schema-differs'.
+ * 'database-claimed' or 'schema-differs'. Throws 'home-moved' unless `mayMove` is true.
  */
-export function checkIntegrity({ name, path, schema }: FileOptions, isHome: boolean): CheckedFile {
+export function checkIntegrity({ name, path, schema }: FileOptions, isHome: boolean, mayMove = false): CheckedFile {
   const refuse = (code: 'data-corrupt' | 'data-diverged', why: string): never => {
     throw new HeadraceError(code, `SQLite '${name}' (${path}) ${why} Nothing was changed.`, { details: { database: name, path } })
   }
@@ -58,7 +58,7 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
   try {
     reader = openToRead(path)
     refuseCoordinatorFile(name, path, reader)
-    const marker = readMarker(reader, path)
+    const marker = readMarker(reader, path, mayMove)
     // Detect a main file that is an old copy next to a newer WAL. The last checkpointed batch number was read above, with the WAL
     // applied. Only now read the last batch number of the main file alone. A node may be writing meanwhile, but the main file's
     // number only increases. So in this order, a current file is never mistaken for an old copy.

@@ -56,15 +56,45 @@ function crcOf({ home, name, epoch, batch, moved, position, openMs, open, tried,
 }
 
 /**
- * Reads the file marker (the row that records a SQLite file's home and last batch) through a connection. Returns null
- * if the file has no marker. Throws 'data-version' or 'data-corrupt'.
+ * The formats of a home that is moving to PostgreSQL, or has moved there (../move/move.ts). Earlier releases take them
+ * for versions that they do not know, and refuse the file.
  */
-export function readMarker(database: DatabaseSyncInstance, path: string): FileMarker | null {
+const moveFormats = { closed: `${markerSignature}1000`, moved: `${markerSignature}1001` } as const
+export type MoveState = keyof typeof moveFormats
+
+/** Returns how far the move of a home has progressed, or null if the home is not moving. The file must have a marker. */
+export function moveStateOf(database: DatabaseSyncInstance): MoveState | null {
+  const { format } = database.prepare('select format from headrace_home').get() as MarkerRow
+  return format === moveFormats.closed ? 'closed' : format === moveFormats.moved ? 'moved' : null
+}
+
+export async function setMoveState(
+  file: MarkedFile & { write(action: () => void): Promise<void>; truncateWal(): void },
+  state: MoveState,
+): Promise<void> {
+  await file.write(() => void file.statement('update headrace_home set format = ?').run(moveFormats[state]))
+  // Move the change from the WAL into the main file, because users copy the file without its WAL.
+  file.truncateWal()
+}
+
+const moveRefusals: Readonly<Record<MoveState, string>> = {
+  closed: 'was being moved to PostgreSQL, and the move was interrupted. Run headrace migrate again, with the same arguments, to finish it.',
+  moved: 'has moved to PostgreSQL, and is no longer used. Name that database as home in defineApp.',
+}
+
+/**
+ * Reads the file marker (the row that records a SQLite file's home and last batch) through a connection. Returns null
+ * if the file has no marker. Throws 'data-version' or 'data-corrupt'. Throws 'home-moved' for a home that is moving or
+ * has moved, unless `mayMove` is true.
+ */
+export function readMarker(database: DatabaseSyncInstance, path: string, mayMove = false): FileMarker | null {
   if (database.prepare("select 1 from sqlite_master where name = 'headrace_home'").get() === undefined) return null
   const row = database.prepare('select * from headrace_home').get() as MarkerRow | undefined
   if (row === undefined) return null
   const { format, home, name, epoch, batch, moved, position, open_ms: openMs, open, tried, queue, crc } = row
-  refuseNewer(tablesOf({ position }), path, Number(format.slice(markerSignature.length)), { details: { path } })
+  const move = moveStateOf(database)
+  if (move === null) refuseNewer(tablesOf({ position }), path, Number(format.slice(markerSignature.length)), { details: { path } })
+  else if (!mayMove) throw new HeadraceError('home-moved', `The home in ${path} ${moveRefusals[move]}`, { details: { path } })
   const marker = { home, name, epoch, batch, moved, position, openMs, open, tried, queue }
   if (crcOf(marker) !== crc)
     throw new HeadraceError(

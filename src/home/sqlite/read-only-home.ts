@@ -9,7 +9,7 @@ import type { HomeSpace } from '../contract.ts'
 import { claimsMax, outcomesMaxNote } from '../servers/recovery.ts'
 import { checkIntegrity } from './integrity-check.ts'
 import { AppFile } from './file.ts'
-import { journalMarkers, readMarker } from './last-batch-marker.ts'
+import { journalMarkers, type MoveState, moveStateOf, readMarker } from './last-batch-marker.ts'
 import { readLocations } from './database-locations.ts'
 import { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
@@ -56,13 +56,13 @@ export function openHomeReadOnly(path: string, forOutcomes = false): ReadOnlyHom
 
 /**
  * Returns the home files in the folder `data`, one for each app that stores its data there. If `data` is a file, only
- * that file is checked.
+ * that file is checked. `mayMove` includes the homes that are moving to PostgreSQL, or have moved there.
  */
-export function homesIn(data: string): string[] {
+export function homesIn(data: string, mayMove = false): string[] {
   const found = statSync(data, { throwIfNoEntry: false })
   if (found === undefined) return []
   const files = found.isFile() ? [data] : readdirSync(data).flatMap((name) => (name.endsWith('.sqlite') ? [join(data, name)] : []))
-  return files.filter((path) => readHomeSummary(path)?.isHome)
+  return files.filter((path) => readHomeSummary(path, mayMove)?.isHome)
 }
 
 export interface HomeSummary {
@@ -80,16 +80,18 @@ export interface HomeSummary {
   readonly claims: readonly string[]
   /** The app's `outcomesMax` from the time when home imported the app's journal. Null if no journal was imported. */
   readonly firstOutcomesMax: number | null
+  /** Set if the home is moving to PostgreSQL, or has moved there. */
+  readonly move?: MoveState | null
 }
 
 /**
  * Reads which home a SQLite file belongs to, and a summary if the file is itself a home. Returns null if the row that
  * records the file's home is missing or unreadable. Errors are ignored here, and are reported when the file is opened
- * for use.
+ * for use. A home that is moving to PostgreSQL or has moved there counts as unreadable, unless `mayMove` is true.
  */
-export function readHomeSummary(path: string): HomeSummary | null {
+export function readHomeSummary(path: string, mayMove = false): HomeSummary | null {
   return tryRead(path, (database) => {
-    const marker = readMarker(database, path)
+    const marker = readMarker(database, path, mayMove)
     if (marker === null) return null
     if (marker.position === null)
       return { identity: marker.home, isHome: false, isUsed: false, databases: [], claims: [], firstOutcomesMax: null }
@@ -102,6 +104,7 @@ export function readHomeSummary(path: string): HomeSummary | null {
       databases: readLocations(database).flatMap(({ name, file }) => (file === basename(path) ? [] : [name])),
       claims: notes.list(claimPrefix, claimsMax).map(({ gid }) => gid),
       firstOutcomesMax: outcomesMax === undefined ? null : Number(outcomesMax),
+      move: moveStateOf(database),
     }
   })
 }

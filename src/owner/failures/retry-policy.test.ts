@@ -275,7 +275,7 @@ describe('a storage error', () => {
     ['a read-only server', 'wallet', false, errorOf('engine-unavailable', readOnly)],
     ['a read-only shared home', null, true, errorOf('engine-unavailable', readOnly)],
     ['a full disk', null, false, errorOf('disk-full', { database: 'wallet' })],
-  ])('that reports %s blocks only the commands of this database: %s', (_, expected, shared, error) => {
-    expect(unavailableDatabase(error, { shared })).toBe(expected)
+  ])('that reports %s blocks only the commands of this database: %s', (_, expected, isHome, error) => {
+    expect(unavailableDatabase(error, { servers: [{ name: isHome ? 'other' : 'wallet' } as never] })).toBe(expected)
   })
 })

@@ -121,12 +121,11 @@ export function mayBeCausedByCommand(error: HeadraceError): boolean {
  * Returns the name of the database other than home that currently accepts no batches, so that only the commands that
  * use it need to wait. Returns null if the error names no such database.
  */
-export function unavailableDatabase(error: HeadraceError, home: Pick<Home, 'shared'>): string | null {
+export function unavailableDatabase(error: HeadraceError, home: Pick<Home, 'servers'>): string | null {
   const unavailable = error.details?.['away']
   if (typeof unavailable === 'string') return unavailable
-  // If several nodes share home, home is the app's only database.
-  if (home.shared) return null
-  return isConnectionRejected(error) ? String(error.details?.['database']) : readOnlyDatabase(error)
+  const database = isConnectionRejected(error) ? error.details?.['database'] : readOnlyDatabase(error)
+  return home.servers?.find(({ name }) => name === database)?.name ?? null
 }
 
 export function isStorageError(error: unknown): boolean {

@@ -15,8 +15,8 @@ export interface BatchEffects {
 
 export interface PreparedChanges {
   readonly changes: FollowUpChanges
-  /** Must be called right after the commit. `visible` is that commit's `Committed.visible`. */
-  committed(visible: Promise<void> | null): void
+  /** Must be called right after the commit. */
+  committed(): void
 }
 
 export interface BatchFollowUps {

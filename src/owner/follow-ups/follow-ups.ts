@@ -206,13 +206,13 @@ export class FollowUps implements BatchFollowUps {
     plan.allowsPerform = this.#mustRecordLocation
     const { changes } = plan
     if (changes === undefined) return null
-    const committed: PreparedChanges['committed'] = (visible) => {
+    const committed: PreparedChanges['committed'] = () => {
       if (changes.insert.some(({ performed, due }) => performed !== undefined && due === 0)) crashPoint('perform.after-result')
       this.#hasCommitted = true
       this.#mustRecordLocation = false
       schedulesCommitted?.()
       this.#committed(plan)
-      this.performs.started(plan.started, changes.insert.length > 0 ? visible : null)
+      this.performs.started(plan.started)
     }
     return { changes, committed }
   }
@@ -241,7 +241,7 @@ export class FollowUps implements BatchFollowUps {
       const prepared = this.prepare({ sends: [], finished: [], stored: [] })
       if (prepared === null) return
       await home.followUps.change(prepared.changes, backlog.position)
-      prepared.committed(null)
+      prepared.committed()
       this.#hasCommitted = false
     })
   }

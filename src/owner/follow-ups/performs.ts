@@ -69,8 +69,8 @@ export class Performs {
   readonly #commands = new Map<string, CommandCalls>()
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
   #isStopping = false
-  /** Resolves when all batches that have sent follow-ups are visible in every database. Null if they are. */
-  #visible: Promise<unknown> | null = null
+  /** The batches that are not visible in every database yet, each with the positions of its commands. */
+  readonly #unfinished = new Map<ReadonlySet<number>, Promise<void>>()
 
   constructor(dependencies: PerformsDependencies) {
     this.#dependencies = dependencies
@@ -125,14 +125,15 @@ export class Performs {
     }
   }
 
-  /** Calls the services after their starts have committed. `visible` is that commit's `Committed.visible`. */
-  started(items: readonly DueFollowUp[], visible: Promise<void> | null): void {
-    if (visible !== null) {
-      const all = Promise.all([this.#visible, visible]).then(() => {
-        if (this.#visible === all) this.#visible = null
-      })
-      this.#visible = all
-    }
+  /** Delays the calls of the follow-ups that these commands have sent, until their batch is visible in every database. */
+  holdUntilVisible(senders: readonly { readonly position: number }[], visible: Promise<void>): void {
+    const positions = new Set(senders.map(({ position }) => position))
+    this.#unfinished.set(positions, visible)
+    detach(visible.then(() => this.#unfinished.delete(positions)))
+  }
+
+  /** Calls the services after their starts have committed. */
+  started(items: readonly DueFollowUp[]): void {
     if (this.#lifetime.isClosed) return
     for (const item of items) detach(this.#lifetime.track(this.#call(item)))
   }
@@ -140,7 +141,7 @@ export class Performs {
   async #call(item: DueFollowUp): Promise<void> {
     const { definition, loaded, runner, ask, onEnd } = this.#dependencies
     const { signal } = this.#lifetime
-    const { command, id, tenant, caller, input, dueAt, traceparent } = item.row
+    const { command, id, tenant, caller, input, cause, dueAt, traceparent } = item.row
     const progress = item.row.progress as PerformProgress
     const state = this.#commands.get(command) as CommandCalls
     if (runner === undefined && progress.starts > startsMax) {
@@ -149,7 +150,8 @@ export class Performs {
     }
     state.running += 1
     // The queries of the call must see the changes of the command that sent the follow-up.
-    if (this.#visible !== null) await withAbort(this.#visible, signal)
+    for (const [positions, visible] of this.#unfinished)
+      if (cause.schedule === undefined && positions.has(cause.position)) await withAbort(visible, signal)
     if (signal.aborted) return
     crashPoint('perform.before-call')
     const startedAt = performance.now()

@@ -45,6 +45,8 @@ const namedMax = 3
 
 export interface HealthCheckSources {
   readonly databases: readonly DatabaseHandle[]
+  /** The name of the database that is home. Null if home is a separate file. */
+  readonly homeName: string | null
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly costHistory: CostHistory
   readonly home: Home
@@ -160,7 +162,7 @@ export class HealthChecks {
         details,
       )
     if (home.shared && (failure === null || failure.code === 'sql-busy')) {
-      const { found: holderText, remedy, holders } = await findLockHolders(databases[0], { table: null, row: null })
+      const { found: holderText, remedy, holders } = await findLockHolders(this.#homeHandle, { table: null, row: null })
       if (holders[0]?.isSure === true)
         return finding('home', 'error', `${found} A lock blocks the work. ${holderText}`, remedy, { ...details, holders })
     }
@@ -176,8 +178,13 @@ export class HealthChecks {
     )
   }
 
+  get #homeHandle(): DatabaseHandle | undefined {
+    const { databases, homeName } = this.#sources
+    return databases.find(({ name }) => name === homeName)
+  }
+
   async #cleanUpFinding({ database, table, ms }: BlockedCleanup): Promise<Finding> {
-    const { found, remedy, holders } = await findLockHolders(this.#sources.databases[0], { table, row: null, byReaders: true })
+    const { found, remedy, holders } = await findLockHolders(this.#homeHandle, { table, row: null, byReaders: true })
     const message = `Expired outcomes still use disk space: ${table} in '${database}' could not be emptied for ${formatElapsed(ms)}. ${found}`
     const next = `The table is emptied when the lock is released. If the table stays locked for days, the disk fills or outcomesMax is reached. ${remedy}`
     return finding('clean-up', 'warn', message, next, { database, table, ms: Math.round(ms), holders })

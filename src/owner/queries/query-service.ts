@@ -26,6 +26,8 @@ export class Queries {
   readonly #loader: QueryLoader
   readonly #cache: Cache
   readonly #waitUntilFresh: () => Promise<void> | null
+  /** The keys whose results are not cached at the moment. Null stands for all keys. */
+  readonly #bypassed = new Set<{ readonly keys: ReadonlySet<string> | null }>()
   #running = 0
   readonly #lifetime = new Lifetime()
 
@@ -81,6 +83,16 @@ export class Queries {
     await this.#cache.change([...keys].map((name) => ({ kind: 'key', name, version })))
   }
 
+  /** Loads the results with these keys without the cache until `until` resolves, and then drops them. Null stands for all keys. */
+  async bypassCacheDuring<T>(keys: readonly string[] | null, until: Promise<T>): Promise<T> {
+    const bypass = { keys: keys === null ? null : new Set(keys) }
+    this.#bypassed.add(bypass)
+    const result = await until
+    if (!this.#lifetime.isClosed) await (bypass.keys === null ? this.clear() : this.invalidate(bypass.keys))
+    this.#bypassed.delete(bypass)
+    return result
+  }
+
   /** Drops all cached results. Use this when it is unknown which results are stale. */
   clear(): Promise<void> {
     return this.#cache.clear()
@@ -120,6 +132,7 @@ export class Queries {
     const key = definition.key(input, { tenant: message.tenant, caller })
     const freshness = this.#waitUntilFresh()
     if (freshness !== null) await withUserCodeTimeout(`query '${name}'`, timeoutMs, () => freshness, 'query-timeout')
+    for (const { keys } of this.#bypassed) if (keys?.has(key) !== false) return this.#loader.load(message, timeoutMs)
     const result = await this.#cache.get(key, () => this.#loader.load(message, timeoutMs), {
       hardTimeoutMs: timeoutMs,
       loadTimeoutMs: timeoutMs,

@@ -264,6 +264,12 @@ export const errorTable = Object.freeze({
     "The app's files do not belong together",
     "Restore all of the app's files from the same backup. Nothing was changed.",
   ),
+  'home-moved': entry(
+    500,
+    false,
+    'The home in this file has moved to PostgreSQL, or its move was interrupted',
+    'Name the PostgreSQL database as home, and run headrace migrate.',
+  ),
   'disk-full': entry(503, true, 'The disk is full', 'Free disk space. The node then resumes accepting writes automatically.'),
 
   // Errors of database servers, and of transactions that span several databases.

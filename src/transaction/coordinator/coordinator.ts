@@ -73,8 +73,13 @@ export function createCoordinator(options: CoordinatorOptions): Promise<Coordina
   return openCoordinator(options, { isOfApp: false })
 }
 
+export interface AppCoordinator extends Coordinator {
+  /** Like `recover`, but only for the prepared branches of one database. An unresponsive other database delays it only briefly. */
+  recoverDatabase(name: string): Promise<Pick<RecoveryReport, 'away'>>
+}
+
 /** Like `createCoordinator`. `isOfApp` is true for the coordinator of an app's home (see `InspectedCoordinator`). */
-export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: { readonly isOfApp: boolean }): Promise<Coordinator> {
+export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: { readonly isOfApp: boolean }): Promise<AppCoordinator> {
   checkNames('createCoordinator', options, coordinatorOptionNames)
   const limits = checkLimits(options)
   checkNode(options.node ?? 'n')
@@ -118,7 +123,7 @@ function isInsideCallback(coordinator: Coordinator): boolean {
   return false
 }
 
-class OpenCoordinator implements Coordinator {
+class OpenCoordinator implements AppCoordinator {
   readonly deployment: Deployment
   readonly site: Site
   readonly #limits: CoordinatorLimits
@@ -245,6 +250,10 @@ class OpenCoordinator implements Coordinator {
 
   recover(): Promise<RecoveryReport> {
     return this.#lifetime.call(() => this.#recovery.runPass())
+  }
+
+  recoverDatabase(name: string): Promise<Pick<RecoveryReport, 'away'>> {
+    return this.#lifetime.call(() => this.#recovery.runOn(name))
   }
 
   ended(gid: string): Promise<BranchEnd | 'unknown'> {

@@ -7,6 +7,7 @@
  * therefore proves the decision for all other branches.
  */
 import type { BranchEnd } from '../../databases/participant-contract.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import type { Deployment } from './deployment-databases.ts'
 
 /**
@@ -20,13 +21,15 @@ export function verdictFromMarkers(markers: readonly (BranchEnd | null)[]): 'com
 
 /**
  * Reads the transaction's commit markers from all databases that are not in `except`, and returns the decision that
- * they prove. A database that does not respond is ignored.
+ * they prove. A database that does not respond, or not within `msMax`, is ignored.
  */
 export async function readVerdictFromMarkers(
   deployment: Deployment,
   gid: string,
   except: readonly string[],
+  msMax: number | null = null,
 ): Promise<'commit' | 'abort' | null> {
   const others = [...deployment.participants.values()].filter(({ name }) => !except.includes(name))
-  return verdictFromMarkers(await Promise.all(others.map((participant) => participant.marker(gid).catch(() => null))))
+  const reads = others.map((participant) => participant.marker(gid).catch(() => null))
+  return verdictFromMarkers(await Promise.all(msMax === null ? reads : reads.map((read) => withTimeout(read, msMax, () => null))))
 }

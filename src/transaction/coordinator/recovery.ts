@@ -26,7 +26,7 @@
 import { Totals } from '../../std/collections/named-sums.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
+import type { Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -84,6 +84,10 @@ export interface RecoveryDependencies {
 }
 
 interface PassState {
+  /** The databases whose prepared branches this pass resolves. */
+  readonly databases: readonly Participant[]
+  /** How long the pass waits for the commit markers of each other database, in milliseconds. Null leaves that to the database's timeouts. */
+  readonly markerMsMax: number | null
   readonly resolved: RecoveredBranch[]
   readonly heuristics: { gid: string; participant: string }[]
   readonly waiting: string[]
@@ -99,6 +103,11 @@ interface PassState {
    */
   readonly unresponsive: Set<string>
   forgotten: number
+}
+
+function newPass(databases: PassState['databases'], markerMsMax: PassState['markerMsMax']): PassState {
+  const lists = { resolved: [], heuristics: [], waiting: [], homeless: [] }
+  return { databases, markerMsMax, ...lists, away: {}, seen: new Set(), unlisted: new Set(), unresponsive: new Set(), forgotten: 0 }
 }
 
 /** The state that recovery remembers about a transaction from one recovery pass to the next. Times come from the monotonic clock. */
@@ -157,6 +166,14 @@ export class Recovery {
     return this.#lifetime.track(this.#passes.run())
   }
 
+  /** Resolves the branches in doubt in one database, independently of the regular passes, which wait for all databases. */
+  async runOn(name: string): Promise<Pick<RecoveryReport, 'away'>> {
+    const { deployment, limits } = this.#dependencies
+    const pass = newPass([deployment.participant(name)], unresponsiveMs)
+    await this.#lifetime.track(this.#recoverBranches(pass, new Semaphore(limits.recoveryCallsMax)))
+    return pass
+  }
+
   async #run(): Promise<void> {
     const { clock, limits, random } = this.#dependencies
     const { signal } = this.#lifetime
@@ -174,17 +191,7 @@ export class Recovery {
   async #executePass(): Promise<RecoveryReport> {
     const { clock, phaseTwo, limits, deployment } = this.#dependencies
     const startedAt = clock.now()
-    const pass: PassState = {
-      resolved: [],
-      heuristics: [],
-      waiting: [],
-      homeless: [],
-      away: {},
-      seen: new Set(),
-      unlisted: new Set(),
-      unresponsive: new Set(),
-      forgotten: 0,
-    }
+    const pass = newPass([...deployment.participants.values()], null)
     const semaphore = new Semaphore(limits.recoveryCallsMax)
     await this.#recoverBranches(pass, semaphore)
     await Promise.all([...deployment.logs.values()].map((log) => this.#cleanUpDecisions(log, pass, semaphore)))
@@ -195,7 +202,7 @@ export class Recovery {
     const unavailable = Object.keys(pass.away)
     if (this.#previouslyUnavailable.some((name) => !unavailable.includes(name))) this.wake()
     this.#previouslyUnavailable = unavailable
-    const { seen: _seen, unlisted: _unlisted, unresponsive: _unresponsive, ...report } = pass
+    const { resolved, heuristics, waiting, homeless, away, forgotten } = pass
     const now = clock.now()
     const inDoubtGids = [...pass.waiting, ...pass.homeless, ...pass.heuristics.map(({ gid }) => gid)]
     const oldestMs = inDoubtGids.reduce((ms, gid) => Math.max(ms, now - (this.#observations.get(gid)?.firstSeenAt ?? now)), 0)
@@ -211,7 +218,7 @@ export class Recovery {
       ms: now - startedAt,
     }))
     this.#heuristicGids = pass.heuristics.map(({ gid }) => gid)
-    return { ...report, oldestMs }
+    return { resolved, heuristics, waiting, homeless, away, forgotten, oldestMs }
   }
 
   /** The gids of the transactions that the last completed pass found to have been ended by hand. */
@@ -219,12 +226,12 @@ export class Recovery {
     return this.#heuristicGids
   }
 
-  /** Lists the prepared branches of all databases concurrently, and resolves the branches that are in doubt. */
+  /** Lists the prepared branches of the pass's databases concurrently, and resolves the branches that are in doubt. */
   async #recoverBranches(pass: PassState, semaphore: Semaphore): Promise<void> {
     const { live, deployment } = this.#dependencies
     const prepared = new Map<string, string[]>()
     await Promise.all(
-      [...deployment.participants.values()].map(async ({ name, canPrepare }) => {
+      pass.databases.map(async ({ name, canPrepare }) => {
         if (!canPrepare) return
         const list = await this.#tryCall(name, pass, () => deployment.participant(name).prepared(deployment.prefix))
         if (list === undefined) pass.unlisted.add(name)
@@ -250,8 +257,7 @@ export class Recovery {
   async #resolve(gid: string, log: DecisionLog | null, names: readonly string[], pass: PassState): Promise<void> {
     const decision = log === null ? undefined : await this.#findOrDecide(gid, log, names, pass)
     if (decision === null) return
-    const verdict =
-      decision?.verdict ?? (await readVerdictFromMarkers(this.#dependencies.deployment, gid, [...names, ...pass.unresponsive]))
+    const verdict = decision?.verdict ?? (await this.#readMarkers(gid, names, pass))
     if (verdict === null) {
       ;(log === null ? pass.homeless : pass.waiting).push(gid)
       return
@@ -278,10 +284,14 @@ export class Recovery {
     if (lists.includes(undefined)) return undefined
     if (!lists.some((list) => list?.some((each) => each.gid === gid))) return null
     // Check the commit markers before aborting, because home may have been restored from a backup that is older than the decision.
-    if ((await readVerdictFromMarkers(deployment, gid, [...names, ...pass.unresponsive])) === 'commit')
+    if ((await this.#readMarkers(gid, names, pass)) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
     crashPoint('recovery.before-decide')
     return this.#tryCall(log.name, pass, () => log.decideAbort(gid, names))
+  }
+
+  #readMarkers(gid: string, names: readonly string[], pass: PassState): Promise<Decision['verdict'] | null> {
+    return readVerdictFromMarkers(this.#dependencies.deployment, gid, [...names, ...pass.unresponsive], pass.markerMsMax)
   }
 
   /** Concurrently commits or rolls back the branches, according to the decision. Returns true if all branches have confirmed. */

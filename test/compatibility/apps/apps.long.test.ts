@@ -129,8 +129,7 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
       await expectDataIntact(data, named)
       const putBack = { environment: { ...data.environment, HEADRACE_DATA_DIR: backup } }
       await expect(startStoredApp(putBack, named)).rejects.toThrow('a copy that was put back')
-      // Without the explicit home, the start fails with the error that release 0.1.0 would also get.
-      await expect(startStoredApp(putBack)).rejects.toMatchObject({ code: 'epoch-outdated' })
+      await expect(startStoredApp(putBack)).rejects.toThrow('a copy that was put back')
     })
 
     /** Leaves a PostgreSQL session open in the middle of the transaction that creates home, as happens when a node loses power. */

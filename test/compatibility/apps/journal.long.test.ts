@@ -7,7 +7,8 @@ import { join } from 'node:path'
 import { sqliteQueue } from 'headrace/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { findHomeFile, localDeadLetters, localOutcome } from '../../../src/cli/shell/home-reader.ts'
-import { readHome } from '../../../src/cli/tx/open-home.ts'
+import { homeOptionsOf } from '../../../src/cli/shell/app-home.ts'
+import { openAppHome } from '../../../src/cli/tx/open-home.ts'
 import { lockFile } from '../../../src/connections/sqlite/file-lock.ts'
 import { Journal } from '../../../src/home/journal/legacy-journal-file.ts'
 import { newFolder, rowsIn, tamper } from '../../../src/home/sqlite/test-support/homes.ts'
@@ -285,7 +286,8 @@ describe('after a version that ignored the journal has run', () => {
     const data = await files()
     await ignoring(data, async () => null)
     expect((await localDeadLetters(data.dataDir).list({ after: 0, limit: 9 })).deadLetters).toHaveLength(2)
-    const seen = await readHome(shop(data.environment).app, data.dataDir)
+    const { app } = shop(data.environment)
+    const seen = await openAppHome(app, homeOptionsOf(app, { participants: [] }, data.dataDir), undefined)
     await seen?.close()
     expect(seen?.log.name).toBe('journal')
     await expectDataIntact(data)

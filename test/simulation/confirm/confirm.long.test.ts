@@ -38,7 +38,7 @@ async function recordHistory(...options: readonly string[]) {
 /** Creates an empty real database for each simulated server, and returns the URLs. */
 async function createDatabases(admin: pg.Client, url: string): Promise<Record<string, string>> {
   const urls: Record<string, string> = {}
-  for (const name of ['home', 'other', 'queue']) {
+  for (const name of ['home', 'other', 'third', 'queue']) {
     await admin.query(`create database ${name}`)
     const connectionString = url.replace(/postgres$/, name)
     const client = new pg.Client({ connectionString })
@@ -57,6 +57,8 @@ const histories = [
   ['one-server', 'queue', 30],
   ['one-server', 'events', 32],
   ['one-server', 'follow-ups', 4],
+  ['home-and-server', 'none', 5],
+  ['home-and-two-servers', 'follow-ups', 6],
 ] as const
 
 test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(

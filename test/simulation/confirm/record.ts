@@ -6,7 +6,13 @@ import type { Layout } from '../databases.ts'
 import { installSimulatedGlobals } from '../globals.ts'
 import type { SessionEvent } from '../postgres/session-event.ts'
 
-for (const module of ['pg', 'croner', '../../../dist/home/postgres/cluster.js', '../../../dist/home/postgres/start.js'])
+for (const module of [
+  'pg',
+  'croner',
+  '../../../dist/home/postgres/cluster.js',
+  '../../../dist/home/postgres/start.js',
+  '../../../dist/home/postgres/find-home.js',
+])
   await import(module)
 const [file = '', seed, layout, component] = process.argv.slice(2)
 installSimulatedGlobals()

@@ -22,6 +22,8 @@ export interface SimulationContext {
   readonly homeRows: (table: string) => Rows
   /** The servers for queues and sagas, and the programs that use them. Most simulation runs have none. */
   readonly components: readonly Component[]
+  /** True if the rules of this run can tell which guarantees remain after a server has lost commits. */
+  readonly mayLoseCommits: boolean
   /** A simulated process that belongs to no host. It runs the events that no fault may affect. */
   readonly outside: Process
   readonly callers: readonly Caller[]
@@ -32,8 +34,9 @@ export interface SimulationContext {
 
 export interface Fault {
   /** The kind of target that the fault affects. A target never has two active faults at the same time. */
-  readonly at: 'node' | 'home' | 'beside'
-  run(scene: SimulationContext, node: Node, random: Random): Promise<void>
+  readonly at: 'node' | 'server' | 'beside'
+  /** `node` and `server` are chosen at random. `server` is one of the app's database servers. */
+  run(scene: SimulationContext, node: Node, random: Random, server: Postgres): Promise<void>
 }
 
 /** Returns a random duration in milliseconds. Most durations are short, and some are as long as `maxMs`. */

@@ -1,10 +1,10 @@
-/** Faults of the database server, and faults that affect the whole network. */
+/** Faults of one of the app's database servers, and faults that affect the whole network. */
 import { network } from '../net/network.ts'
 import type { Session } from '../postgres/contract.ts'
 import { lagMsMax } from '../postgres/standby.ts'
 import { type Fault, ownerOf, randomDurationMs } from './fault.ts'
 
-const homeFault = (run: Fault['run']): Fault => ({ at: 'home', run })
+const serverFault = (run: Fault['run']): Fault => ({ at: 'server', run })
 
 /**
  * The statements after which a fault can be triggered: those that change the owner or the contents of home. The last
@@ -36,49 +36,45 @@ const branchTrapPatterns = [
 ]
 
 export const homeFaults: Readonly<Record<string, Fault>> = {
-  killHome: homeFault(async ({ world, home }, _, random) => {
-    home.crash()
+  killHome: serverFault(async ({ world }, _, random, server) => {
+    server.crash()
     await world.sleep(200 + random.int(random.pick([500, 8_000])))
-    home.start()
+    server.start()
   }),
-  /**
-   * Crashes the server and promotes a lagging standby. If the run has a database other than home, a queue or sagas, the
-   * server only restarts, because Headrace guarantees nothing for them after a failover.
-   */
-  failover: homeFault(async ({ world, home, nodes, components }, _, random) => {
-    home.crash()
+  /** Crashes the server and promotes a lagging standby. In a run whose rules cannot allow for lost commits, the server only restarts. */
+  failover: serverFault(async ({ world, mayLoseCommits }, _, random, server) => {
+    server.crash()
     await world.sleep(1_000 + random.int(random.pick([1_000, 9_000])))
-    if (nodes.length > 1 && components.length === 0) home.failOver(random.pick([0, 50, 500, lagMsMax]))
-    else home.start()
+    if (mayLoseCommits) server.failOver(random.pick([0, 50, 500, lagMsMax]))
+    else server.start()
   }),
-  stopHome: homeFault(async ({ world, home: { process } }, _, random) => {
+  stopHome: serverFault(async ({ world }, _, random, { process }) => {
     process.stop()
     await world.sleep(randomDurationMs(random, 8_000))
     process.resume()
   }),
-  slowCommits: homeFault(async ({ world, home }, _, random) => {
-    const before = home.commitMsMax
-    home.commitMsMax = random.pick([50, 500, 3_000])
+  slowCommits: serverFault(async ({ world }, _, random, server) => {
+    const restore = server.slowDown(random.pick([50, 500, 3_000]))
     await world.sleep(random.int(8_000))
-    home.commitMsMax = before
+    restore()
   }),
-  fullDisk: homeFault(async ({ world, home }, _, random) => {
-    home.isDiskFull = true
+  fullDisk: serverFault(async ({ world }, _, random, server) => {
+    server.isDiskFull = true
     await world.sleep(random.int(3_000))
-    home.isDiskFull = false
+    server.isDiskFull = false
   }),
-  resets: homeFault(async (_, __, random) => {
+  resets: serverFault(async (_, __, random) => {
     for (const connection of [...network.connections]) if (random.chance(0.5)) network.reset(connection)
   }),
-  slowNetwork: homeFault(async ({ world }, _, random) => {
+  slowNetwork: serverFault(async ({ world }, _, random) => {
     network.latencyFactor = random.pick([5, 30, 100])
     await world.sleep(random.int(5_000))
     network.latencyFactor = 1
   }),
   /** Injects a random fault immediately after a statement that matches a random pattern. */
-  trap: homeFault(async (context, _, random) => {
+  trap: serverFault(async (context, _, random, server) => {
     const { world, home, nodes, outside } = context
-    const pattern = random.pick(nodes.length > 1 ? trapPatterns : branchTrapPatterns)
+    const pattern = random.pick(nodes.length > 1 && server === home ? trapPatterns : branchTrapPatterns)
     let matchesLeft = 1 + random.int(4)
     let undo = (): void => {}
     const injectFault = random.pick([
@@ -102,23 +98,23 @@ export const homeFaults: Readonly<Record<string, Fault>> = {
       },
       (_: string, { socket }: Session) => socket.connection !== null && network.reset(socket.connection),
       (host: string) => {
-        undo = network.cut([host], [home.name])
+        undo = network.cut([host], [server.name])
       },
       () => {
-        world.schedule(0, outside, () => home.crash())
-        undo = () => home.start()
+        world.schedule(0, outside, () => server.crash())
+        undo = () => server.start()
       },
     ])
-    home.afterStatement = (session, text) => {
+    server.afterStatement = (session, text) => {
       if (!pattern.test(text) || --matchesLeft > 0) return
-      home.afterStatement = null
+      server.afterStatement = null
       world.log(`the trap at '${text.slice(0, 40).replaceAll('\n', ' ')}' of ${session.host}`)
       injectFault(session.host, session)
     }
     // Sometimes kill the owner, because some of the trapped statements run only when a node takes over home.
     if (random.chance(0.5)) ownerOf(context)?.owner?.kill()
     await world.sleep(random.int(8_000))
-    home.afterStatement = null
+    server.afterStatement = null
     undo()
   }),
 }

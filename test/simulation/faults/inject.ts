@@ -4,8 +4,16 @@ import { componentFaults } from './component-faults.ts'
 import { fileFaults } from './file-faults.ts'
 import { homeFaults } from './home-faults.ts'
 import { nodeFaults } from './node-faults.ts'
+import { twoPhaseFaults } from './two-phase-faults.ts'
 
-export const faults: Readonly<Record<string, Fault>> = { ...nodeFaults, ...homeFaults, ...fileFaults, ...componentFaults }
+const commonFaults = { ...nodeFaults, ...homeFaults, ...fileFaults, ...componentFaults }
+export const faults: Readonly<Record<string, Fault>> = { ...commonFaults, ...twoPhaseFaults }
+
+/** Returns the names of the faults for a run that does not name any. A name that is listed several times is chosen more often. */
+export function defaultFaults({ nodes, servers }: SimulationContext): string[] {
+  const repeats = nodes.length > 1 && servers.length > 1 ? 6 : 0
+  return [...Object.keys(commonFaults), ...Array.from({ length: repeats }, () => Object.keys(twoPhaseFaults)).flat()]
+}
 
 /** Injects faults of the named kinds until the time `endMs`. Resolves when all of the faults have ended. */
 export async function injectFaults(context: SimulationContext, names: readonly string[], endMs: number): Promise<void> {
@@ -19,7 +27,9 @@ export async function injectFaults(context: SimulationContext, names: readonly s
     const name = random.pick(names)
     const fault = faults[name]
     const node = random.pick(nodes)
-    const target = fault?.at === 'node' ? node.name : String(fault?.at)
+    const delayMs = random.int(30)
+    const server = random.pick(context.servers)
+    const target = fault?.at === 'beside' ? 'beside' : (fault?.at === 'node' ? node : server).name
     if (fault?.at === 'beside' && context.components.length === 0) continue
     if (fault === undefined || faultyTargets.has(target) || (faultyTargets.size > 1 && random.chance(0.7)) || !world.shouldRun(`f${n}`))
       continue
@@ -27,9 +37,8 @@ export async function injectFaults(context: SimulationContext, names: readonly s
     world.log(`FAULT f${n}: ${name} at ${target}`)
     world.lastFaultAt = Number.POSITIVE_INFINITY
     context.wakeCallers()
-    await world.sleep(random.int(30))
-    const home = random.pick(context.servers)
-    const running = fault.run({ ...context, home }, node, random).then(() => {
+    await world.sleep(delayMs)
+    const running = fault.run(context, node, random, server).then(() => {
       faultyTargets.delete(target)
       activeFaults.delete(running)
       if (activeFaults.size === 0) world.lastFaultAt = world.now

@@ -40,8 +40,8 @@ export const nodeFaults: Readonly<Record<string, Fault>> = {
     powerOn()
     node.start()
   }),
-  cutFromHome: nodeFault(async ({ world, home }, { host }, random) => {
-    const heal = network.cut([host], [home.name])
+  cutFromHome: nodeFault(async ({ world }, { host }, random, server) => {
+    const heal = network.cut([host], [server.name])
     await world.sleep(randomDurationMs(random, 15_000))
     heal()
   }),

@@ -5,7 +5,7 @@
 import type { StoredFollowUp } from '../../../dist/home/follow-up-contract.js'
 import type { AppExtension } from '../app.ts'
 import type { SimulationContext } from '../faults/fault.ts'
-import type { LostCommit } from '../postgres/standby.ts'
+import type { Changes } from '../postgres/standby.ts'
 import type { Action } from '../workload/caller.ts'
 import { currentProcess, world } from '../world.ts'
 import { callTimeoutMs, type HandlerContext, taskCommands } from './commands.ts'
@@ -95,8 +95,8 @@ export class FollowUps {
   }
 
   /** Records the commits that a failover of home has lost. */
-  lost(commits: readonly LostCommit[]): void {
-    for (const { changes } of commits) {
+  lost(commits: readonly Changes[]): void {
+    for (const changes of commits) {
       for (const row of changes.get('effect')?.values() ?? []) this.#lostRuns.push(this.#runs[Number(row?.['run'])] as HandlerRun)
       for (const row of changes.get('headrace_follow_up')?.values() ?? [])
         if (row !== null) this.#lostIds.add((JSON.parse(String(row['body'])) as StoredFollowUp).id)

@@ -87,14 +87,7 @@ export const tableOf = (schema: Readonly<Record<string, AppTable>>, name: string
 
 registerParser((text) => {
   const found = startupStatements.find(([pattern]) => pattern.test(text))?.[1]
-  if (found !== undefined) return nonBlocking(found)
-  if (!text.startsWith('insert into headrace.headrace_decision')) return null
-  return function* (session, [gid]) {
-    return commandTag(
-      'INSERT 0',
-      Number(yield* session.insert('headrace_decision', String(gid), { gid: String(gid) }, 'headrace_decision_key')),
-    )
-  }
+  return found === undefined ? null : nonBlocking(found)
 })
 
 /** Returns the key of a row as one string. The values of a composite key are joined with slashes. */

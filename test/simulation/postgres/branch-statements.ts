@@ -4,12 +4,15 @@
  */
 import { terminateOlderSessions, holdEpochLock } from '../../../dist/databases/postgres/epoch-locks.js'
 import {
+  decisionPart,
   exchangePart,
   lockEpochsParts,
   markerPart,
   raiseEpochsPart,
   selectMarked,
+  selectMarkers,
 } from '../../../dist/databases/postgres/system-tables/statements.js'
+import * as home from '../../../dist/home/postgres/statements.js'
 import { world } from '../world.ts'
 import type { Result, Session, Statement } from './contract.ts'
 import { nonBlocking, commandTag, register, registerPattern, registerParser, rowsOf, toInteger } from './statement.ts'
@@ -106,6 +109,14 @@ register(
     )
   }),
 )
+register(
+  selectMarkers,
+  nonBlocking((session, [prefix, participant, limit]) => {
+    const isWanted = (row: Row): boolean => String(row['gid']).startsWith(String(prefix)) && row['participant'] === participant
+    const found = session.all(markers).filter((row) => isWanted(row) && row['committed'] === true)
+    return rowsOf('gid:text', found.slice(0, Number(limit)))
+  }),
+)
 
 // Statements for the stored decisions to commit or roll back.
 
@@ -125,6 +136,18 @@ registerPattern(
       return commandTag('INSERT 0', Number(yield* session.insert(decisions, gid, row, '', () => null)))
     },
 )
+register(
+  decisionPart({ gid: '', verdict: 'commit', participants: [], decidedAt: 0 }),
+  function* (session, [gid, verdict, participants, at]) {
+    const row = { gid, verdict, participants, decided_at: toInteger(at) } as Row
+    return commandTag('INSERT 0', Number(yield* session.insert(decisions, String(gid), row, 'headrace_decision_key')))
+  },
+)
+register(home.deleteDecisions([]), function* (session, [gids]) {
+  let count = 0
+  for (const gid of parseArray(gids)) if ((yield* session.change(decisions, gid, () => null)) !== null) count += 1
+  return commandTag('DELETE', count)
+})
 register(
   exchangePart({ needs: [], adds: null, drops: [] }, ''),
   function* (session, [needs, participant, drops, gid, verdict, participants, at]) {

@@ -109,3 +109,19 @@ register(home.insertInvalidations(1, []), function* (session, [place, batch, key
   const row = { place: toInteger(place), batch: toInteger(batch), keys: keys ?? null }
   return commandTag('INSERT 0', Number(yield* session.insert('headrace_stale', Number(place), row, '', () => row)))
 })
+register(home.saveUnfinishedBatches([]), function* (session, values) {
+  for (const [i, keys] of values.entries()) {
+    const row = { place: -1 - i, batch: 0, keys }
+    yield* session.insert('headrace_stale', row.place, row, '', () => row)
+  }
+  return commandTag('INSERT 0', values.length)
+})
+register(
+  home.unfinishedBatches(),
+  nonBlocking((session) =>
+    rowsOf(
+      'keys:text',
+      [-1, -2].map((place) => session.get('headrace_stale', place)).filter((row) => row !== undefined),
+    ),
+  ),
+)

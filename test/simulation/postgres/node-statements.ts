@@ -107,7 +107,8 @@ register(
       const stale = session.get('headrace_stale', n % invalidationSlots)
       rows.push({ ...common, keys: stale?.['batch'] === n ? (stale['keys'] ?? null) : null })
     }
-    return rowsOf(staleColumns, rows.length === 0 ? [{ ...common, keys: null }] : rows)
+    const last = rows.pop() ?? { ...common, keys: null }
+    return rowsOf(staleColumns, [...rows, { ...last, unfinished: session.get('headrace_stale', -1)?.['keys'] ?? null }])
   }),
 )
-const staleColumns = 'server:int behind:bool owner:text epoch:int batch:int keys:text'
+const staleColumns = 'server:int behind:bool owner:text epoch:int batch:int keys:text unfinished:text'

@@ -7,12 +7,14 @@ import { type Process, world } from '../world.ts'
 import type { AppTable, Server, Session, Table } from './contract.ts'
 import { Locks } from './locks.ts'
 import { OpenSession } from './session.ts'
-import { type LostCommit, Standby } from './standby.ts'
+import { type Changes, Standby } from './standby.ts'
 import type { Transaction } from './transaction.ts'
 import type { Row } from './wire.ts'
 
 /** The information about a commit that the simulation's rules receive. */
 export interface Commit {
+  /** The name of the server. */
+  readonly server: string
   readonly host: string
   /** The changed rows, by table and key. Null stands for a deleted row. */
   readonly changes: ReadonlyMap<string, ReadonlyMap<string | number, Row | null>>
@@ -22,6 +24,7 @@ export interface Commit {
 
 /** The time after which an asynchronous commit is certain to be on disk, in milliseconds. This is three times `wal_writer_delay`. */
 const walFlushMs = 600
+const usualCommitMsMax = 2.5
 
 export class Postgres implements Server {
   readonly name: string
@@ -32,13 +35,13 @@ export class Postgres implements Server {
   process: Process
   startedAt = 0
   /** The maximum duration of a commit, in milliseconds. */
-  commitMsMax = 2.5
+  commitMsMax = usualCommitMsMax
   isDiskFull = false
   afterStatement: ((session: Session, text: string) => void) | null = null
   onCommit: (commit: Commit) => void = () => {}
-  /** Called after a failover with the commits that were lost, newest first. */
-  onLostCommits: (commits: readonly LostCommit[]) => void = () => {}
-  readonly #standby = new Standby()
+  /** Called after a failover with the changes of the committed and prepared transactions that were lost. */
+  onLostCommits: (transactions: readonly Changes[]) => void = () => {}
+  readonly standby = new Standby()
   readonly #tables = new Map<string, Table>()
   /** The asynchronous commits since the last synchronous commit. A crash may undo them. */
   #unflushed: { readonly at: number; readonly undo: () => void }[] = []
@@ -59,6 +62,14 @@ export class Postgres implements Server {
     return process
   }
 
+  /** Lets each commit take up to `ms` milliseconds. Returns a function that restores the usual speed. */
+  slowDown(ms: number): () => void {
+    this.commitMsMax = ms
+    return () => {
+      this.commitMsMax = usualCommitMsMax
+    }
+  }
+
   /** Crashes the server. Only data that has reached the disk survives. A commit in progress takes effect or is lost, at random. */
   crash(): void {
     if (!this.process.alive) return
@@ -75,13 +86,22 @@ export class Postgres implements Server {
     this.process.kill('killed')
   }
 
-  /** Replaces the server with its standby, which lacks the commits of the last `behindMs` milliseconds. */
+  /**
+   * Replaces the server with its standby, which lacks the commits of the last `behindMs` milliseconds. A standby that lags
+   * also lacks all prepared transactions, including those whose commits it lacks.
+   */
   failOver(behindMs: number): void {
     this.crash()
     const batch = (): unknown => this.table('headrace_home').get(1)?.['batch']
     const before = batch()
-    const lost = this.#standby.takeOver(this, behindMs)
-    world.log(`a standby takes the place of ${this.name}, which was at batch ${before}, and ends at batch ${batch()}`)
+    const lost = this.standby.takeOver(this, behindMs).map(({ changes }) => changes)
+    if (behindMs > 0) {
+      for (const { changes } of this.prepared.values()) lost.push(changes)
+      this.prepared.clear()
+      this.locks.keepOnly([])
+    }
+    const batches = before === undefined ? '' : `, and goes back from batch ${before} to ${batch()}`
+    world.log(`a standby that lacks ${lost.length} transactions takes the place of ${this.name}${batches}`)
     if (lost.length > 0) this.onLostCommits(lost)
     this.start()
   }
@@ -105,7 +125,7 @@ export class Postgres implements Server {
     // The write-ahead log is written in order, so a synchronous commit also makes all earlier asynchronous commits durable.
     if (!isAsyncCommit) this.#unflushed = []
     else this.#unflushed.push({ at: world.now, undo: this.#undoOf(changes) })
-    this.#standby.recordCommit(this, changes)
+    this.standby.recordCommit(this, changes)
     const home = this.table('headrace_home')
     const before = home.get(1)
     for (const [name, rows] of changes) {
@@ -115,7 +135,7 @@ export class Postgres implements Server {
         else table.set(key, row)
       }
     }
-    this.onCommit({ host, changes, before, after: home.get(1) })
+    this.onCommit({ server: this.name, host, changes, before, after: home.get(1) })
   }
 
   #undoOf(changes: Transaction['changes']): () => void {

@@ -13,7 +13,7 @@ export const lagMsMax = 5_000
 export type Changes = ReadonlyMap<string, ReadonlyMap<Key, Row | null>>
 
 /** A commit that the standby did not receive, with the new and the previous values of the changed rows. */
-export interface LostCommit {
+interface LostCommit {
   readonly at: number
   readonly changes: Changes
   readonly before: Changes
@@ -30,6 +30,11 @@ export class Standby {
     )
     this.#commits.push({ at, changes, before })
     if ((this.#commits[100]?.at ?? at) < at - lagMsMax) this.#commits = this.#commits.filter((commit) => commit.at >= at - lagMsMax)
+  }
+
+  /** Receives all commits so far, so that no failover loses them. */
+  catchUp(): void {
+    this.#commits = []
   }
 
   /** Undoes the commits of the last `lagMs` milliseconds, which the standby has not received. Returns these commits, newest first. */

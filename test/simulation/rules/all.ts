@@ -4,11 +4,13 @@
  */
 import type { World } from '../world.ts'
 import { allOrNone } from './all-or-none.ts'
+import { caughtUp } from './caught-up.ts'
 import { durable } from './durable.ts'
 import { ends } from './ends.ts'
 import { final } from './final.ts'
 import { appliedOnce, firesOnce, hasCause, notEarly, sentOrder, staysCancelled } from './follow-ups.ts'
 import { fresh } from './fresh.ts'
+import { lossReport } from './loss-report.ts'
 import { once } from './once.ts'
 import { oneOwner } from './one-owner.ts'
 import { order } from './order.ts'
@@ -16,6 +18,7 @@ import { callAfterCommit, noCancelledCall, realResult, sameCallId } from './perf
 import { boundedWait } from './bounded-wait.ts'
 import type { Command, MakeRule, Rule } from './rule.ts'
 import { sameResponse } from './same-response.ts'
+import { shown } from './shown.ts'
 import { eventsDelivered } from './events-delivered.ts'
 import { sagaAtomicity } from './saga-atomicity.ts'
 
@@ -26,7 +29,10 @@ export const rules: Readonly<Record<string, MakeRule>> = {
   'same-answer': sameResponse,
   'order': order,
   'fresh': fresh,
+  'shown': shown,
+  'caught-up': caughtUp,
   'one-owner': oneOwner,
+  'loss-report': lossReport,
   'ends': ends,
   'patience': boundedWait,
   'final': final,
@@ -60,12 +66,13 @@ export function rulesOf(world: World): Required<Rule> {
     readFinished: (read, n) => notifyAll((rule) => rule.readFinished?.(read, n)),
     eventReceived: (event) => notifyAll((rule) => rule.eventReceived?.(event)),
     waited: (what, faultFreeMs) => notifyAll((rule) => rule.waited?.(what, faultFreeMs)),
-    waitedDuringOutage: (what, ms) => notifyAll((rule) => rule.waitedDuringOutage?.(what, ms)),
+    waitedDuringOutage: (what, ms, outage) => notifyAll((rule) => rule.waitedDuringOutage?.(what, ms, outage)),
     committed: (commit) => notifyAll((rule) => rule.committed?.(commit)),
     lost: (lost) => {
       for (const id of lost.ids) lostIds.add(id)
       notifyAll((rule) => rule.lost?.(lost))
     },
+    lossReported: (report) => notifyAll((rule) => rule.lossReported?.(report)),
     ended: (final) => notifyAll((rule) => rule.ended?.(final)),
   }
 }

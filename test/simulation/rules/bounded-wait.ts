@@ -1,12 +1,19 @@
-/** Checks that while one node is unavailable, requests to the other nodes wait at most about three seconds (see docs/operate/nodes.md). */
+/** Checks that requests wait only a few seconds during an outage that need not affect them (see docs/operate/nodes.md). */
 import { clockDriftMax } from '../world.ts'
-import type { MakeRule } from './rule.ts'
+import type { MakeRule, Outage } from './rule.ts'
 
-/** The simulated time in which the slowest possible clock advances by three seconds, in milliseconds. */
-const waitMsMax = 3_000 / (1 - clockDriftMax)
+const outages: Readonly<Record<Outage, { readonly waitMsMax: number; readonly description: string }>> = {
+  node: { waitMsMax: 3_000, description: 'another node is unavailable' },
+  server: { waitMsMax: 3_000, description: 'a database that it does not use is unavailable' },
+  // A batch that has begun on the database ends only with its timeouts: `statementTimeoutMs` and two further seconds.
+  silence: { waitMsMax: 7_500, description: 'a database that it does not use stops responding' },
+  route: { waitMsMax: 12_000, description: 'only the owner cannot reach a database' },
+}
 
 export const boundedWait: MakeRule = (violated) => ({
-  waitedDuringOutage(what, ms) {
-    if (ms > waitMsMax) violated(`${what} waits for ${Math.round(ms)} ms while another node is unavailable`)
+  waitedDuringOutage(what, ms, outage) {
+    const { waitMsMax, description } = outages[outage]
+    // The slowest possible clock measures the wait.
+    if (ms * (1 - clockDriftMax) > waitMsMax) violated(`${what} waits for ${Math.round(ms)} ms while ${description}`)
   },
 })

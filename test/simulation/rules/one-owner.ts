@@ -8,7 +8,8 @@ import type { MakeRule } from './rule.ts'
 export const oneOwner: MakeRule = (violated) => {
   const owners = new Map<unknown, string>()
   return {
-    committed({ host, changes, before, after }) {
+    committed({ server, host, changes, before, after }) {
+      if (server !== 'home') return
       const tables = [...changes.keys()]
       const isWork = tables.some((table) => table in schema || table.startsWith('headrace_outcome'))
       if (before === undefined || after === undefined || before['batch'] === after['batch']) {

@@ -42,6 +42,8 @@ export interface Run {
 export interface FinalState {
   readonly steps: readonly { readonly id: string; readonly key: string; readonly n: number }[]
   readonly counters: ReadonlyMap<string, number>
+  /** The servers that have their part of a batch that another server has lost. `steps` and `counters` leave out such batches. */
+  readonly serversAhead: ReadonlySet<string>
   /** True if every command emits an event. */
   readonly emits: boolean
   readonly runs: readonly Run[]
@@ -49,8 +51,10 @@ export interface FinalState {
   readonly followUps: FollowUpTrace | null
 }
 
-/** Describes the changes that were lost when the home database failed over to a lagging standby. */
+/** Describes the changes that were lost when a server failed over to a lagging standby. */
 export interface FailoverLoss {
+  /** The server that has failed over, or that has since committed its part of a batch that another server has lost. */
+  readonly server: string
   /** The ids of the commands that were accepted or applied in the lost commits. */
   readonly ids: ReadonlySet<string>
   /** The ids in `ids` whose commands are still stored in home, and will therefore be applied again. */
@@ -59,6 +63,9 @@ export interface FailoverLoss {
   readonly counters: ReadonlyMap<string, number>
   readonly epoch: number
 }
+
+/** What is unavailable for a long time: a node, a server other than home, or the route from the owner to such a server. */
+export type Outage = 'node' | 'server' | 'silence' | 'route'
 
 /** The callbacks of a rule, which are called in the order in which things happen. A rule implements only the callbacks that it needs. */
 export interface Rule {
@@ -75,14 +82,16 @@ export interface Rule {
   eventReceived?(event: ReceivedEvent): void
   /** Reports how long a request has waited while no fault was active. The request may still be waiting. */
   waited?(what: string, faultFreeMs: number): void
-  /** Reports how long a request to a healthy node has waited while another node is unavailable. */
-  waitedDuringOutage?(what: string, ms: number): void
+  /** Reports how long a request to a healthy node has waited during an outage that must not block the request. */
+  waitedDuringOutage?(what: string, ms: number, outage: Outage): void
   committed?(commit: Commit): void
   /**
    * Called when a database failover has lost commits. No guarantee applies to the lost commands, so the rules receive
    * no later reports about them.
    */
   lost?(lost: FailoverLoss): void
+  /** Called when a node logs that batches were lost. `ahead` lists the servers of the databases that the node names as ahead. */
+  lossReported?(report: { readonly message: string; readonly ahead: readonly string[] }): void
   ended?(final: FinalState): void
 }
 

@@ -123,6 +123,35 @@ const newestVersionCommand: Action = async (caller, id, random) => {
   }
 }
 
+/**
+ * Sends one command, and reads its counter on every node both while the command runs and after its outcome. A node that
+ * caches the old value between home's commit and phase 2 then returns that value.
+ */
+const watchedCommand: Action = async (caller, id, random) => {
+  const { method, key } = chooseCommand(random, ['add', 'raise', 'bump'])
+  const command: Command = { id, caller: caller.name, key }
+  const headers = { ...jsonHeaders, 'idempotency-key': id }
+  caller.world.log(`${caller.name} sends ${method} for '${key}' as ${id}, and reads meanwhile`)
+  let isWaiting = true
+  const watch = async (): Promise<void> => {
+    for (let pauseMs = 2 + random.int(8); ; pauseMs = Math.min(2 * pauseMs, 1_000)) {
+      await caller.world.sleep(pauseMs)
+      if (!isWaiting) return
+      await readOnAllNodes(caller, key)
+    }
+  }
+  caller.trackBackground(watch())
+  const request: Request = { method: 'POST', url: `/commands/counter.${method}`, headers, payload: JSON.stringify({ name: key }) }
+  const response = await caller.sendWithRetry(request, random)
+  isWaiting = false
+  if (response === null) return
+  caller.rules.accepted(command)
+  if (response.status === 200) caller.recordOutcome(command, response.body)
+  // After a pause, home no longer lists the batch as unfinished.
+  await caller.world.sleep(random.pick([0, 400]))
+  await readOnAllNodes(caller, key)
+}
+
 const repeat = (count: number, action: Action): Action[] => new Array<Action>(count).fill(action)
 
 export const mix: readonly Action[] = [
@@ -133,3 +162,6 @@ export const mix: readonly Action[] = [
   ...repeat(6, clientCommand),
   ...repeat(2, clientQuery),
 ]
+
+/** The further requests of an app that has several databases and several nodes. */
+export const phaseTwoMix: readonly Action[] = repeat(7, watchedCommand)

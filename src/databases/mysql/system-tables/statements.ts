@@ -38,6 +38,10 @@ export const markerRead = (layout: Layout, gid: string, participant: string): st
 export const markedRead = (layout: Layout, list: string, participant: string): string =>
   `select gid from ${layout.branches} where participant = '${participant}' and ${layout.endColumn} = ${layout.endValues.committed} and gid in (${list})`
 
+/** Returns a query for up to `limit` gids with this prefix that the participant has committed. */
+export const markersRead = (layout: Layout, prefix: string, participant: string, limit: number): string =>
+  `select gid from ${layout.branches} where participant = '${participant}' and ${layout.endColumn} = ${layout.endValues.committed} and gid >= '${prefix}' and gid < '${prefix}~' limit ${Math.trunc(limit)}`
+
 /**
  * Returns a statement that deletes the rows of these quoted gids by primary key lookups. The table has the alias
  * `kept`. With `gid in (…)`, the server would prefer to scan a small table, and would then wait for the locked marker

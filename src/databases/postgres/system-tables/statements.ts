@@ -56,6 +56,10 @@ export function selectMarker(gid: string, participant: string): string {
 /** Selects the gids in $1 that the participant $2 has committed. */
 export const selectMarked = 'select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed'
 
+/** Selects up to $3 gids with the prefix $1 that the participant $2 has committed. */
+export const selectMarkers =
+  "select gid from headrace.headrace_branch where gid >= $1 and gid < $1 || '~' and participant = $2 and committed limit $3"
+
 /**
  * Implements `Participant.exchange`, which conditionally adds one decision and deletes other decisions and markers. It
  * is a single statement, because a pooler could send a second statement to a different server.

@@ -87,9 +87,10 @@ export class Commands {
     return removed
   }
 
-  /** Returns the waiting commands that are not parked and have a position greater than `after`. */
-  read({ after, limit, bytesMax }: { readonly after: number; readonly limit: number; readonly bytesMax: number }): Entry[] {
-    return this.#select('position > ? and parked = 0', [after], limit, bytesMax)
+  /** Returns the waiting commands with a position greater than `after`: those that are not parked, or with `parked` those that are. */
+  read({ after, limit, bytesMax }: { readonly after: number; readonly limit: number; readonly bytesMax: number }, parked = false): Entry[] {
+    // The plus sign keeps SQLite from sorting the index of parked commands for every page.
+    return this.#select(`position > ? and ${parked ? '+parked = 1' : 'parked = 0'}`, [after], limit, bytesMax)
   }
 
   readParked({ keys, keyLimit, limit, bytesMax }: ParkedPage): Entry[] {
