@@ -454,7 +454,7 @@ describe.skipIf(missing !== null)(`a node in a cluster${skipSuffix(missing)}`, {
       JSON.stringify({ ...entry, ...counts }),
     ])
     await client.query('update headrace.headrace_home set closed = false, position = 1')
-    await slow.query('begin; lock table headrace.headrace_stale in access exclusive mode')
+    await slow.query('begin; lock table headrace.headrace_blocked_key in access exclusive mode')
     const made = countingApp(url, { nodeName: 'a' })
     const starting = startApp(made)
     await poll(async () => (await homeIn(client)).epoch).toBe(2)

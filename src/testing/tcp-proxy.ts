@@ -12,23 +12,13 @@ interface Pair {
   readonly target: Socket
 }
 
-/** A chunk of data that the proxy is about to forward. */
-interface Piece {
-  readonly data: Buffer
-  readonly direction: 'up' | 'down'
-  /** The same object for all chunks of one connection. */
-  readonly connection: object
-  /** Holds back this chunk and all further traffic of its connection until `heal()`. Other connections continue. */
-  hold(): void
-}
-
 export class TcpProxy {
   readonly #server: Server
   readonly #pairs = new Set<Pair>()
   readonly #blackholed = new WeakSet<object>()
   readonly #heldDirections = new Set<Direction>()
   readonly #heldPairs = new Set<Pair>()
-  #beforeChunk: ((piece: Piece) => unknown) | null = null
+  #beforeChunk: Parameters<TcpProxy['beforeEachPiece']>[0] | null = null
   #targetPort: number
   #refusing = false
 
@@ -98,7 +88,16 @@ export class TcpProxy {
    * Calls `step` before each chunk of data is forwarded, in either direction. A fault that `step` injects already
    * applies to that chunk. Returns a function that removes the hook.
    */
-  beforeEachPiece(step: (piece: Piece) => unknown): () => void {
+  beforeEachPiece(
+    step: (piece: {
+      readonly data: Buffer
+      readonly direction: 'up' | 'down'
+      /** The same object for all chunks of one connection. */
+      readonly connection: object
+      /** Holds back this chunk and all further traffic of its connection until `heal()`. Other connections continue. */
+      hold(): void
+    }) => unknown,
+  ): () => void {
     this.#beforeChunk = step
     return () => {
       this.#beforeChunk = null

@@ -76,7 +76,7 @@ describe.skipIf(missing !== null)(`a home that moves to PostgreSQL${missing === 
     )
     expect(moved, moved.text).toMatchObject({ code: 0, home: { state: 'moved', counts: { dead: 2 } } })
     // Earlier releases refuse a format that is higher than theirs.
-    expect(rowsIn(data.dataDir, 'home', 'select format from headrace_home')).toEqual(['headrace-mark-1001'])
+    expect(rowsIn(data.dataDir, 'home', 'select format from headrace_home')).toEqual(['headrace-mark-7002'])
     const notices = collectEvents('headrace:notice')
     await expectDataIntact(data)
     expect(notices.filter(({ level }) => level === 'error')).toEqual([])
@@ -100,7 +100,7 @@ describe.skipIf(missing !== null)(`a home that moves to PostgreSQL${missing === 
       const isInPostgres = point === 'move.after-decision'
       const isClosed = isInPostgres || point === 'move.after-close' || point === 'move.before-decision'
       const [format] = rowsIn(data.dataDir, 'home', 'select format from headrace_home')
-      expect(format === 'headrace-mark-1000').toBe(isClosed)
+      expect(format === 'headrace-mark-7001').toBe(isClosed)
       const refusal = /run headrace migrate/i
       if (isInPostgres) await (await startStoredApp(data)).app.stop()
       else await expect(startStoredApp(data, named)).rejects.toThrow(refusal)

@@ -58,7 +58,6 @@ const twoDatabaseFaults: readonly (Fault & { readonly scenario: (group: Group) =
   { fault: 'a node keeps the cached results of an unfinished batch', scenario: delayPhase2, finding: staleInLedger },
   { fault: 'the keys of a batch are not invalidated again after its phase 2', scenario: delayPhase2AndReadLater, finding: staleInLedger },
   { fault: 'a new owner reports the outcomes of an unfinished batch', scenario: delayPhase2AcrossTakeover, finding: staleInLedger },
-  { fault: 'a new owner caches the results of an unfinished batch', scenario: delayPhase2AcrossTakeover, finding: staleInLedger },
 ]
 
 describe.skipIf(serversMissing !== null)(

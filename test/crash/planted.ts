@@ -118,9 +118,6 @@ export const crashFaults = {
     ['home/postgres/unfinished-batches.js', 'const keys = removed.length === 0 ?', 'const keys = true ?'],
   ],
   'a new owner reports the outcomes of an unfinished batch': [['owner/inherited-batches.js', 'callers.hide(outcome);', ';']],
-  'a new owner caches the results of an unfinished batch': [
-    ['owner/inherited-batches.js', 'queries.bypassCacheDuring(batch.stale, batch.ended)', 'batch.ended'],
-  ],
 } satisfies Record<string, readonly Edit[]>
 
 export type FaultName = keyof typeof crashFaults

@@ -59,7 +59,7 @@ function crcOf({ home, name, epoch, batch, moved, position, openMs, open, tried,
  * The formats of a home that is moving to PostgreSQL, or has moved there (../move/move.ts). Earlier releases take them
  * for versions that they do not know, and refuse the file.
  */
-const moveFormats = { closed: `${markerSignature}1000`, moved: `${markerSignature}1001` } as const
+const moveFormats = { closed: `${markerSignature}7001`, moved: `${markerSignature}7002` } as const
 export type MoveState = keyof typeof moveFormats
 
 /** Returns how far the move of a home has progressed, or null if the home is not moving. The file must have a marker. */
