@@ -72,19 +72,21 @@ export async function delayPhase2AndReadLater(group: Group): Promise<void> {
   await keepReading(group, group.members, () => true)
 }
 
-/** The owner freezes during phase 2. The next owner's attempt to commit the branch is delayed too. */
+/** The owner freezes during phase 2. The next owner's attempts to commit the branch are delayed too. */
 export async function delayPhase2AcrossTakeover(group: Group): Promise<void> {
   const { hit, sent } = await startDelayed(group, 'inherited')
   const others = group.without(hit.member)
-  const inherited = atMoment(group, beforePhase2, (next) => next.hold(), { members: others, gid: hit.gid })
+  const delay = new AbortController()
+  const inherited = atMoment(group, beforePhase2, (next) => next.hold(), { members: others, gid: hit.gid, until: delay.signal })
   group.signal(hit.member, 'SIGSTOP')
   const heal = async (): Promise<void> => {
     await keepReading(group, others, () => true)
-    const next = await inherited
+    await inherited
     // A command that uses only home proves that the next owner has started without the ledger.
     await group.callers.visit('counter-0', others)
     await readDuringDelay(group, others)
-    next.member.ledger.heal()
+    delay.abort()
+    for (const { ledger } of others) ledger.heal()
   }
   await Promise.all([heal(), addThroughEach(group, others, 'inherited')])
   await endFault(group, 'is frozen', hit.member)

@@ -29,6 +29,8 @@ export interface Hit {
 }
 
 export interface WatchOptions {
+  /** Injects the fault each time that a node reaches the moment, until this signal aborts. Default: only once. */
+  readonly until?: AbortSignal
   /** The nodes to watch. Default: all nodes. */
   readonly members?: readonly GroupNode[]
   /** The branch to watch. Default: the branch that a node has prepared last. */
@@ -59,12 +61,16 @@ export function atMoment(group: Group, { step, side }: Moment, inject: (hit: Hit
         const isMessage = piece.direction === 'up' && isStep(server, piece.data.toString('latin1'))
         if (isMessage) responding = piece.connection
         if (side === 'before' ? !isMessage : piece.direction === 'up' || piece.connection !== responding) return
-        for (const unhook of unhooks) unhook()
+        if (options.until === undefined) unhookAll()
         const hit = { member, gid: gid as string, hold: () => piece.hold() }
         inject(hit)
         reached.resolve(hit)
       }),
     )
   })
+  const unhookAll = (): void => {
+    for (const unhook of unhooks) unhook()
+  }
+  options.until?.addEventListener('abort', unhookAll)
   return withDeadline(reached, () => `no node has reached the moment ${side} its ${step}`)
 }

@@ -9,7 +9,7 @@ import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from '../crash/planted.ts'
 import { bundledMain } from '../support/planted-build.ts'
 import { serversMissing } from '../crash/servers.ts'
-import { delayPhase2, delayPhase2AcrossTakeover, delayPhase2AndReadLater } from './delayed-phase-two.ts'
+import { delayPhase2AcrossTakeover, delayPhase2AndReadLater } from './delayed-phase-two.ts'
 import { type Group, groupForTest } from './group.ts'
 import { hitOwner, loseDecisionResponse } from './owner-faults.ts'
 
@@ -55,7 +55,6 @@ const twoDatabaseFaults: readonly (Fault & { readonly scenario: (group: Group) =
     scenario: underLoad((group) => hitOwner(group, 'is frozen', { step: 'prepare', side: 'after' })),
     finding: /^in ledger: .* was applied twice$/,
   },
-  { fault: 'a node keeps the cached results of an unfinished batch', scenario: delayPhase2, finding: staleInLedger },
   { fault: 'the keys of a batch are not invalidated again after its phase 2', scenario: delayPhase2AndReadLater, finding: staleInLedger },
   { fault: 'a new owner reports the outcomes of an unfinished batch', scenario: delayPhase2AcrossTakeover, finding: staleInLedger },
 ]

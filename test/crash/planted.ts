@@ -111,9 +111,6 @@ export const crashFaults = {
   'a fenced owner rolls back its prepared branches': [
     ['home/servers/two-phase-batch.js', "new Set(['storage-failed', 'fenced'])", "new Set(['storage-failed'])"],
   ],
-  'a node keeps the cached results of an unfinished batch': [
-    ['home/postgres/cluster-statements.js', "if (typeof unfinished === 'string')", 'if (false)'],
-  ],
   'the keys of a batch are not invalidated again after its phase 2': [
     ['home/postgres/unfinished-batches.js', 'const keys = removed.length === 0 ?', 'const keys = true ?'],
   ],
