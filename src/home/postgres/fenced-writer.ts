@@ -167,8 +167,8 @@ export class FencedWriter {
         return committed
       } catch (cause) {
         // If the commit's result is unknown, throw only a code that says so. Any other code implies that nothing was written.
-        const isClosed = this.#failure !== null && this.#failure.code !== 'fenced'
-        if (unknown && isClosed) throw commitUnknownError(participant.name, 'before home was closed', cause)
+        const hidesUnknownResult = this.#failure !== null && this.#failure.code !== 'fenced'
+        if (unknown && hidesUnknownResult) throw commitUnknownError(participant.name, 'before home was closed', cause)
         this.throwIfFailed()
         // Nothing was committed. The statement that fences off outdated owners refuses a commit by raising a division-by-zero
         // error, but the app's SQL may have raised the same error. So report the server as unavailable and blame no command.

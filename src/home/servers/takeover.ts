@@ -98,10 +98,10 @@ export interface PendingTakeovers {
 export async function takeOverInBackground(takeovers: readonly ServerTakeover[], lifetime: Lifetime): Promise<PendingTakeovers> {
   const reasons = new Map<string, unknown>(takeovers.map(({ name }) => [name, `Database '${name}' does not respond. Try again later.`]))
   const start = ({ name, claim, recover }: ServerTakeover): Promise<void> => {
-    const decided = deferred<void>()
+    const waitEnded = deferred<void>()
     const shouldRetry = (error: unknown): boolean => {
       reasons.set(name, error)
-      if (!isRetryable(error) || error.details?.['connecting'] === true) decided.resolve()
+      if (!isRetryable(error) || error.details?.['connecting'] === true) waitEnded.resolve()
       return !isOutdated(error)
     }
     const run = async (): Promise<void> => {
@@ -112,10 +112,10 @@ export async function takeOverInBackground(takeovers: readonly ServerTakeover[],
       } catch {
         // `shouldRetry` has recorded the error.
       }
-      decided.resolve()
+      waitEnded.resolve()
     }
     detach(run())
-    return decided.promise
+    return waitEnded.promise
   }
   if (takeovers.length > 0) await withTimeout(Promise.all(takeovers.map(start)), waitMsMax)
   for (const reason of reasons.values()) if (isOutdated(reason)) throw reason
