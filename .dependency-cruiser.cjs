@@ -23,14 +23,15 @@ const mayImport = {
   engines: ['queue', 'command-log'],
 
   app: ['databases', 'cache', 'command-log', 'queue'],
-  home: ['connections', 'databases', 'queue', 'transaction'],
+  home: ['connections', 'models', 'databases', 'queue', 'transaction'],
   link: ['app'],
   owner: ['models', 'databases', 'cache', 'queue', 'command-log', 'app', 'home', 'link'],
   cluster: ['command-log', 'app', 'home', 'link', 'owner'],
+  partitions: ['app', 'home', 'link', 'owner', 'cluster'],
 
   observe: ['queue', 'link'],
   admin: [],
-  process: ['queue', 'engines', 'app', 'home', 'link', 'owner', 'cluster', 'observe'],
+  process: ['queue', 'engines', 'app', 'home', 'link', 'owner', 'cluster', 'partitions', 'observe'],
   edge: ['app', 'link', 'observe', 'admin', 'process'],
 
   client: [],
@@ -157,11 +158,12 @@ module.exports = {
     {
       name: 'dist-is-not-source',
       comment:
-        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation, what Jest runs, and the programs of releases.',
+        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation, what Jest runs, the programs of releases, and the ledger that an app file shares with tests.',
       severity: 'error',
       from: {
         path: '^(?:src|test)/',
-        pathNot: '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/docs/under-jest[.]ts$',
+        pathNot:
+          '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger)[.]ts$',
       },
       to: { path: '^dist/' },
     },

@@ -22,6 +22,10 @@ groups:
       - record: headrace:owner
         expr: headrace:node and on (job, instance) headrace_owner == 1
 
+      # With partitions, several nodes are owners, and each reports the total of its own partitions.
+      - record: headrace:partition_owner
+        expr: headrace:node and on (job, instance) headrace_partition_owner == 1
+
       # 1 while some node of the app reaches an owner, else 0. Stays 0 for an hour after the app's last target is removed.
       - record: headrace:app_has_owner
         expr: |
@@ -34,12 +38,14 @@ groups:
       # Only the owner reports the next four values. While there is no owner, they keep their last value.
       - record: headrace:dead_letters
         expr: |
-          max by (job, app_name) (headrace_dead_letters * on (job, instance) group_left (app_name) headrace:owner)
+          sum by (job, app_name) (headrace_dead_letters * on (job, instance) group_left (app_name) headrace:partition_owner)
+          or max by (job, app_name) (headrace_dead_letters * on (job, instance) group_left (app_name) headrace:owner)
           or (headrace:dead_letters and on (job, app_name) headrace:node)
 
       - record: headrace:dead_events
         expr: |
-          max by (job, app_name) (headrace_dead_events * on (job, instance) group_left (app_name) headrace:owner)
+          sum by (job, app_name) (headrace_dead_events * on (job, instance) group_left (app_name) headrace:partition_owner)
+          or max by (job, app_name) (headrace_dead_events * on (job, instance) group_left (app_name) headrace:owner)
           or (headrace:dead_events and on (job, app_name) headrace:node)
 
       - record: headrace:dead_messages
@@ -127,6 +133,18 @@ groups:
         annotations:
           summary: "No node of {{ $labels.app_name }} applies commands."
           action: "Check a node's log to see why its owner does not start, fix the cause, and restart the node."
+
+      # The other partitions go on, so the app has an owner and its nodes stay ready.
+      - alert: HeadracePartitionDown
+        expr: |
+          max by (job, app_name, app_partition) (headrace_partition_ready * on (job, instance) group_left (app_name) headrace:node) == 0
+          unless on (job, app_name) ALERTS{alertname=~"Headrace(DiskFull|DatabaseAway|DatabaseConnections|DatabaseLocked|NoOwner)"}
+        for: 25s
+        keep_firing_for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The partition {{ $labels.app_partition }} of {{ $labels.app_name }} applies no commands."
+          action: "Run headrace nodes to see whether the partition lacks an owner or its database, and remove the cause."
 
       # The four conditions, in order:
       # 1. The other nodes get no heartbeat from this node.

@@ -8,11 +8,8 @@ import { type Server, startPostgres } from '../../src/dev-servers/test-support/s
 import { startServer } from '../../src/dev-servers/server-process.ts'
 import { type ContenderFactory, shared, timedInLanes } from '../harness.ts'
 
-/**
- * The delay that the TCP relay adds in each direction. Waking up the relay twice takes another 0.1 to 0.3 ms, so a
- * round trip is delayed by about a millisecond in total.
- */
-const oneWayDelayUs = 400
+/** The time that the relay takes to wake up twice in a round trip, in microseconds. It varies between 100 and 300. */
+const wakeUpUs = 200
 
 export interface Database {
   /** The database URL that goes through the delaying relay. The measured servers use this URL. */
@@ -28,8 +25,9 @@ async function compileRelay(directory: string): Promise<void> {
   })
 }
 
-/** Starts a relay that adds a millisecond to each round trip to `target`. */
-export function startRelay(target: Server): Promise<Server> {
+/** Starts a relay that adds `delayMs` to each round trip to `target`. */
+export function startRelay(target: Server, delayMs = 1): Promise<Server> {
+  const oneWayDelayUs = (delayMs * 1_000 - wakeUpUs) / 2
   return startServer({
     name: 'relay',
     stopSignal: 'SIGTERM',
@@ -51,20 +49,21 @@ export async function withClient<Result>(url: string, work: (client: pg.Client) 
 }
 
 /** Returns the median duration of `select 1`, in milliseconds. */
-async function roundTripMs(url: string): Promise<number> {
+export async function roundTripMs(url: string): Promise<number> {
   const { p50Ms } = await withClient(url, (client) => timedInLanes(300, 1, () => client.query('select 1')))
   return p50Ms as number
 }
 
-/** The PostgreSQL server and its delaying relay, which all contenders of a comparison share. Each measured program has its own database. */
-export const distantPostgres = shared(async () => {
-  const server = await startPostgres({ args: ['-c', 'shared_buffers=512MB', '-c', 'max_wal_size=4GB'] })
-  const relay = await startRelay(server).catch(async (error: unknown) => {
+/** Starts a PostgreSQL server and its delaying relay. Each measured program has its own database. */
+export async function startDistantPostgres(delayMs = 1, maxConnections = 100) {
+  const server = await startPostgres({ maxConnections, args: ['-c', 'shared_buffers=512MB', '-c', 'max_wal_size=4GB'] })
+  const relay = await startRelay(server, delayMs).catch(async (error: unknown) => {
     await server.stop()
     throw error
   })
   let databases = 0
   return {
+    pid: server.pid,
     async createDatabase(setupSql: string): Promise<Database> {
       const name = `bench_${databases++}`
       const [directUrl, relayedUrl] = [server.url.replace(/[^/]+$/, name), relay.url.replace(/[^/]+$/, name)]
@@ -85,7 +84,10 @@ export const distantPostgres = shared(async () => {
       await server.stop()
     },
   }
-})
+}
+
+/** The server that all contenders of a comparison share, a millisecond away. */
+export const distantPostgres = shared(() => startDistantPostgres())
 
 export function roundTrip(url: keyof Database): ContenderFactory {
   return async (workplace) => {

@@ -14,6 +14,8 @@ local run_id, workload, route = os.getenv("RUN_ID"), os.getenv("WORKLOAD"), os.g
 local connections, warm_up_seconds, seconds = setting("CONNECTIONS"), setting("WARM_UP_SECONDS"), setting("MEASURED_SECONDS")
 local products, buyers = setting("PRODUCTS"), setting("BUYERS")
 local districts, customers, last_names, items = setting("DISTRICTS"), setting("CUSTOMERS"), setting("LAST_NAMES"), setting("ITEMS")
+local product_list = {}
+for product in (os.getenv("PRODUCT_LIST") or ""):gmatch("%d+") do product_list[#product_list + 1] = tonumber(product) end
 local random, format = math.random, string.format
 math.randomseed(tonumber(run_id:sub(1, 8), 16))
 
@@ -53,6 +55,11 @@ end
 local workloads = {
   shop = function()
     return route, format('{"sku":"s%d","buyer":"b%d","quantity":1}', random(products), random(buyers))
+  end,
+  -- Each product has its own buyers, so the orders for two products share no row.
+  ["own-buyers"] = function()
+    local product = #product_list > 0 and product_list[random(#product_list)] or random(products)
+    return route, format('{"sku":"s%d","buyer":"b%d","quantity":1}', product, product + products * random(0, buyers / products - 1))
   end,
   -- The full TPC-C mix has 45 NewOrders for every 43 Payments.
   tpcc = function()

@@ -47,7 +47,7 @@ async function measured(options: LoadOptions): Promise<Sample> {
   const { url, route, connections, seconds, pid, behind, lines, refused = false, longIds, responseSecondsMax = 2 } = options
   const script = fileURLToPath(new URL(lines === undefined ? './requests.lua' : './lines.lua', import.meta.url))
   const processes = [pid, ...[pid, ...(behind === undefined ? [] : [behind])].flatMap((each) => childrenOf(each).slice(0, 1))]
-  const before = processes.map(cpuMsOf)
+  const before = processes.map((each) => cpuMsOf(each))
   const args = ['-t1', `-c${connections}`, `-d${seconds}s`, `-T${responseSecondsMax}s`, '--latency', '-s', script, url]
   const { stdout } = await promisify(execFile)('wrk', args, {
     env: { ...process.env, SEED: randomUUID().slice(0, longIds ? 34 : 8), ROUTE: route, LINES: String(lines) },
@@ -79,11 +79,12 @@ function millisecondsIn(output: string, percentile: string): number {
 
 const ticksPerSecond = 100
 
-function cpuMsOf(pid: number): number {
+/** Returns the CPU time that a process has used. With `withEnded`, adds the time of its children that have ended. */
+export function cpuMsOf(pid: number, withEnded = false): number {
   const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ')
-  return ((Number(fields[11]) + Number(fields[12])) * 1_000) / ticksPerSecond
+  return (fields.slice(11, withEnded ? 15 : 13).reduce((sum, ticks) => sum + Number(ticks), 0) * 1_000) / ticksPerSecond
 }
 
 export function childrenOf(pid: number): number[] {

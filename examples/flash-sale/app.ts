@@ -61,6 +61,8 @@ export const buy = command('order.buy', {
   input: z.object({ sku, buyer, quantity: z.int().min(1).max(5) }),
   // Orders for one SKU are applied in the order of their arrival.
   key: ({ sku }) => sku,
+  // If the app has several partitions, the SKU selects the partition that applies the order.
+  partitionBy: 'sku',
   tables: { stock, orders, wallets },
   // These cached query results are invalidated before the response is sent.
   invalidates: ({ sku, buyer }) => [`stock:${sku}`, `wallet:${buyer}`],
@@ -84,6 +86,7 @@ export const putStock = command('stock.put', {
   input: z.object({ sku, price: cents, remaining: z.int().min(0).max(1_000_000_000) }),
   // This command has the same key as the orders for this SKU, so a new price applies exactly to the orders that arrive later.
   key: ({ sku }) => sku,
+  partitionBy: 'sku',
   tables: { stock },
   invalidates: ({ sku }) => [`stock:${sku}`],
   run({ input, tables: { stock } }) {
@@ -96,6 +99,7 @@ export const putWallet = command('wallet.put', {
   summary: 'Set the balance of a buyer.',
   input: z.object({ buyer, balance: cents }),
   key: ({ buyer }) => buyer,
+  partitionBy: 'buyer',
   tables: { wallets },
   invalidates: ({ buyer }) => [`wallet:${buyer}`],
   run({ input, tables: { wallets } }) {
@@ -136,4 +140,7 @@ export const home = [ordersDatabase, stockDatabase, walletDatabase].find(({ name
   homeName ? name === homeName : engine === 'sqlite',
 )
 
-export default defineApp({ name: 'flash-sale', home, commands: [buy, putStock, putWallet], queries: [stockLeft, walletShow] })
+// Several partitions need all three URLs to name the same PostgreSQL database.
+export const partitions = Number(process.env['SALE_PARTITIONS'] ?? 1)
+
+export default defineApp({ name: 'flash-sale', home, partitions, commands: [buy, putStock, putWallet], queries: [stockLeft, walletShow] })

@@ -7,7 +7,7 @@
  */
 import { accept, command, defineApp, followUp } from 'headrace'
 import { z } from 'zod'
-import { buy, home, ordersDatabase, putStock, putWallet, stock, stockLeft, walletShow } from './app.ts'
+import { buy, home, ordersDatabase, partitions, putStock, putWallet, stock, stockLeft, walletShow } from './app.ts'
 
 const delivery = z.object({ sku: z.string().min(1).max(64), units: z.int().min(1).max(1_000_000) })
 
@@ -15,6 +15,7 @@ const deliver = command('stock.deliver', {
   summary: 'Add delivered units to the stock of a SKU.',
   input: delivery,
   key: ({ sku }) => sku,
+  partitionBy: 'sku',
   tables: { stock },
   invalidates: ({ sku }) => [`stock:${sku}`],
   async run({ input: { sku, units }, tables: { stock } }) {
@@ -30,6 +31,7 @@ const reorder = command('stock.reorder', {
   summary: 'Order more units of a SKU, which are delivered after some minutes.',
   input: delivery.extend({ minutes: z.int().min(0).max(10_000) }),
   key: ({ sku }) => sku,
+  partitionBy: 'sku',
   run: ({ id, input: { sku, units, minutes } }) =>
     accept(null, { send: [followUp(deliver, { sku, units }, { afterMs: minutes * 60_000, name: `delivery:${id}` })] }),
 })
@@ -38,6 +40,7 @@ const report = command('sales.report', {
   summary: 'Sum up the orders so far.',
   input: z.object({}),
   key: () => 'report',
+  partitionBy: 'tenant',
   internal: true,
   databases: { ordersDatabase },
   async run({ databases: { ordersDatabase } }) {
@@ -49,6 +52,7 @@ const report = command('sales.report', {
 export default defineApp({
   name: 'flash-sale',
   home,
+  partitions,
   commands: [buy, putStock, putWallet, deliver, reorder, report],
   queries: [stockLeft, walletShow],
   schedules: { 'nightly-report': { cron: '0 3 * * *', command: report, input: {} } },

@@ -2,13 +2,16 @@
  * A wallet for each user. Money is always sent from the caller's wallet. No input
  * names the sender, so a user cannot spend another user's money.
  *
+ * The wallets are divided between two partitions, each with its own SQLite file. A
+ * transfer takes the money in one partition, and a follow-up adds it in the other.
+ *
  *   export SECRET=$(openssl rand -hex 32)
  *   npx headrace start examples/wallet/app.ts
  *
  * Amounts are whole cents.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
-import { accept, command, defineApp, type IdentifyOptions, query, reject, table } from 'headrace'
+import { accept, command, defineApp, followUp, type IdentifyOptions, query, reject, table } from 'headrace'
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
 
@@ -46,6 +49,7 @@ export const payIn = command('money.pay-in', {
   input: transfer,
   // Any other caller gets a 403 response.
   caller: bank,
+  partitionBy: 'to',
   key: ({ to }) => to,
   tables: { wallets },
   invalidates: ({ to }) => [`wallet:${to}`],
@@ -57,21 +61,49 @@ export const payIn = command('money.pay-in', {
 })
 
 export const send = command('money.send', {
-  summary: 'Send money from your wallet to another.',
+  summary: 'Send money from your wallet to another. If that wallet does not exist, the money comes back.',
   input: transfer,
   caller: anybody,
   key: (_transfer, { caller }) => caller.id,
   tables: { wallets },
-  invalidates: ({ to }, { caller }) => [`wallet:${to}`, `wallet:${caller.id}`],
+  invalidates: (_transfer, { caller }) => [`wallet:${caller.id}`],
   async run({ input: { to, cents }, caller, tables: { wallets } }) {
-    const [sender, recipient] = await Promise.all([wallets.get(caller.id), wallets.get(to)])
-    if (recipient === null || to === caller.id) return reject('no-such-wallet')
-    const balance = sender?.cents ?? 0
+    const balance = (await wallets.get(caller.id))?.cents ?? 0
     if (balance < cents) return reject('insufficient-funds', `You have ${balance}.`)
 
     wallets.add(caller.id, { cents: -cents })
+    // The follow-up is committed with the debit, and is applied once in the recipient's partition.
+    return accept({ left: balance - cents }, { send: [followUp(receive, { to, cents })] })
+  },
+})
+
+const receive = command('money.receive', {
+  internal: true,
+  input: transfer,
+  // A follow-up keeps the tenant of its sender, so only its input can select the recipient's partition.
+  partitionBy: 'to',
+  key: ({ to }) => to,
+  tables: { wallets },
+  invalidates: ({ to }) => [`wallet:${to}`],
+  async run({ input: { to, cents }, tables: { wallets } }) {
+    // A rejection cannot send a follow-up, so the command accepts in order to send the money back.
+    if ((await wallets.get(to)) === null) return accept({ received: false }, { send: [followUp(refund, { cents })] })
     wallets.add(to, { cents })
-    return accept({ left: balance - cents })
+    return accept({ received: true })
+  },
+})
+
+// The tenant and the caller are still those of the sender, so this command runs in the sender's partition.
+const refund = command('money.refund', {
+  internal: true,
+  input: transfer.pick({ cents: true }),
+  caller: anybody,
+  key: (_refund, { caller }) => caller.id,
+  tables: { wallets },
+  invalidates: (_refund, { caller }) => [`wallet:${caller.id}`],
+  run({ input: { cents }, caller, tables: { wallets } }) {
+    wallets.add(caller.id, { cents })
+    return accept()
   },
 })
 
@@ -88,4 +120,12 @@ export const left = query('money.left', {
   },
 })
 
-export default defineApp({ name: 'wallet', identify, commands: [payIn, send], queries: [left] })
+export default defineApp({
+  name: 'wallet',
+  identify,
+  commands: [payIn, send, receive, refund],
+  queries: [left],
+  partitions: 2,
+  // The tenant is the user's name, so 'tenant' and 'to' select the same partition for the same wallet.
+  partitionBy: 'tenant',
+})

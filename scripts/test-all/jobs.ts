@@ -16,6 +16,7 @@ export function allJobs(root: string): Job[] {
     { name: 'short tests', args: () => vitest },
     { name: 'simulation: planted faults', args: () => ['scripts/simulate.mjs', 'planted'] },
     { name: 'simulation: new seeds', args: (seed) => ['scripts/simulate.mjs', '--seed', seed, '--seeds', String(simulatedHistories)] },
+    { name: 'simulation: partitions', args: (seed) => ['scripts/simulate.mjs', '--seed', seed, '--seeds', '50', '--partitions', '4'] },
     ...Object.keys(newerEngines).map((engine) => ({
       name: `newer engine: ${engine}`,
       args: () => ['--import', 'jiti/register', 'scripts/newer-engines.ts', engine],

@@ -18,6 +18,7 @@ import type { Received } from '../std/json/received-type.ts'
 import type { FollowUps } from './follow-up.ts'
 import { limitTable } from './options.ts'
 import { type Perform, performLimitsOf, type PerformOptions } from './perform.ts'
+import { checkPartitionBy } from './routing.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
 import { checkTables, type Tables, type TableWriters } from './table.ts'
 
@@ -112,7 +113,7 @@ export interface Submitted<Input, Caller = unknown> extends Identity<Caller> {
   readonly key: string
   /**
    * A sequence number that increases with every command of the app. It is suitable as a version number for the rows
-   * that the command writes.
+   * that the command writes. With partitions, it is unique in the app, and increases only within a partition.
    */
   readonly position: number
   /**
@@ -153,6 +154,11 @@ export interface CommandOptions<
   readonly caller?: CallerSchema | undefined
   /** Returns the command's ordering key, 1 to 512 bytes long. Commands with the same key are applied strictly in order. */
   readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string | number
+  /**
+   * Selects the command's partition: 'tenant' for the caller's tenant, or the name of a top-level field of the input.
+   * With a field, the key must be the field's value, or begin with that value and a slash. Default: `partitionBy` of the app.
+   */
+  readonly partitionBy?: string | undefined
   /** The tables that `run` reads and writes. Commands that declare only tables are batched, and `run` may be called more than once. */
   readonly tables?: T | undefined
   /**
@@ -390,6 +396,7 @@ export function command(
     )
   }
   checkCommandOptions(name, options)
+  checkPartitionBy(`command '${name}'`, options.partitionBy)
   checkTables(`command '${name}'`, options.tables)
   checkConstraints(name, options.constraints)
   for (const [handler, value] of Object.entries({ load, decide, save, run, perform })) {
@@ -495,6 +502,7 @@ const commandOptionNames = [
   'input',
   'caller',
   'key',
+  'partitionBy',
   'tables',
   'databases',
   'constraints',

@@ -2,14 +2,17 @@
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { serverDatabaseOf } from '../databases/server-database.ts'
 import { isLog, type LogEngine } from '../command-log/contract.ts'
+import type { Partition } from '../home/partition-contract.ts'
 import { checkQueueName, checkTopic, type QueueEngine } from '../queue/contract.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type AnyCommand, checkName } from './command.ts'
 import { checkedIdentify, type IdentifyOptions } from './identify-caller.ts'
 import { type AppOptions, deprecationsOf, type ResolvedOptions, resolveOptions } from './options.ts'
+import { checkPartitionable, partitionCountOf } from './partitioning.ts'
 import type { AnyQuery } from './query.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
+import { checkPartitionBy } from './routing.ts'
 import { checkedSchedules, type Schedule } from './schedule.ts'
 import { databasesIn } from './table.ts'
 
@@ -63,6 +66,13 @@ export interface AppDefinition<
   readonly events?: EventOptions | LogEventOptions | undefined
   /** The commands to send at recurring times, by the name of the schedule. Each time fires once, over all nodes. */
   readonly schedules?: Readonly<Record<string, NoInfer<Schedule<Commands[number]>>>> | undefined
+  /**
+   * The number of partitions, from 1 to 256. Each partition has its own owner, in its own process. It needs
+   * `partitionBy`. Use `headrace partitions set` to change the number once the app has data. Default: 1, or the number of shards.
+   */
+  readonly partitions?: number | undefined
+  /** The default `partitionBy` of all commands and queries: 'tenant', or the name of a top-level field of their inputs. */
+  readonly partitionBy?: string | undefined
 }
 
 export interface Definition {
@@ -92,25 +102,43 @@ export interface Definition {
   /** The log to which the app publishes events. At most one of `events.queue` and `eventLog` is set. */
   readonly eventLog?: LogEngine | null
   readonly schedules?: ReadonlyMap<string, Schedule>
+  /** The number of partitions that the app declares. */
+  readonly partitions?: number
+  /** Present if this definition is the part of the app that one partition runs. */
+  readonly partition?: Partition
 }
 
 /** Validates an app definition and resolves its defaults. Throws 'app-invalid', 'option-unknown', 'option-invalid' or 'topic-invalid'. */
 export function checkedDefinition(appDefinition: AppDefinition, environment: Readonly<Record<string, string | undefined>>): Definition {
-  const options = resolveOptions(appDefinition, environment)
-  const { name, identify, rates, home, queue, events, schedules = {} } = appDefinition
+  // Without `partitionBy`, `partitions` keeps the meaning that it had in the first release: the partitions of the command queue.
+  const isRouted = [appDefinition, ...[appDefinition.commands].flat().map((each) => each?.options)].some(
+    (each) => each?.partitionBy !== undefined,
+  )
+  const limits = isRouted ? { ...appDefinition, partitions: undefined } : appDefinition
+  const options = resolveOptions(limits, environment)
+  const { name, identify, rates, home, queue, events, schedules = {}, partitionBy } = appDefinition
   checkName('app', name)
+  checkPartitionBy('the app', partitionBy)
   const commands = uniqueByName('command', appDefinition.commands)
   const queries = uniqueByName('query', appDefinition.queries ?? [])
+  if (partitionBy !== undefined) {
+    for (const each of commands.values())
+      commands.set(each.name, { ...each, options: { ...each.options, partitionBy: each.options.partitionBy ?? partitionBy } })
+    for (const each of queries.values())
+      queries.set(each.name, { ...each, definition: { ...each.definition, partitionBy: each.definition.partitionBy ?? partitionBy } })
+  }
   const used = databasesOf([
     ...[...commands.values()].flatMap(({ options }) => databasesIn(options)),
     ...[...queries.values()].flatMap(({ definition }) => databasesIn(definition)),
   ])
   const databases = home?.engine === 'postgres' && !used.some((each) => each.name === home.name) ? [...used, home] : used
   checkRates('the app', rates)
-  return Object.freeze({
+  const partitions = partitionCountOf(isRouted ? appDefinition.partitions : undefined, databases)
+  const definition: Definition = Object.freeze({
     name,
     options,
-    deprecations: deprecationsOf(appDefinition, environment),
+    partitions,
+    deprecations: deprecationsOf(limits, environment),
     commands,
     queries,
     identify: identify === undefined ? null : checkedIdentify(identify),
@@ -122,6 +150,8 @@ export function checkedDefinition(appDefinition: AppDefinition, environment: Rea
     ...commandSourceOf(queue === undefined ? 'none' : queue),
     ...(events === undefined ? { events: null } : checkedEvents(events)),
   })
+  if (partitions > 1) checkPartitionable(definition)
+  return definition
 }
 
 function homeOf(databases: readonly DatabaseHandle[], home: DatabaseHandle | undefined): string | null {
@@ -176,7 +206,7 @@ function checkedEvents(events: EventOptions | LogEventOptions): Pick<Definition,
 function uniqueByName<T extends { readonly kind: string; readonly name: string }>(
   kind: 'command' | 'query',
   items: readonly T[],
-): ReadonlyMap<string, T> {
+): Map<string, T> {
   const plural = kind === 'query' ? 'queries' : 'commands'
   if (!Array.isArray(items)) throw new HeadraceError('app-invalid', `The app needs a list of ${plural}: ${plural}: [ … ].`)
   const byName = new Map<string, T>()

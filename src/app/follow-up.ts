@@ -21,7 +21,8 @@ export interface FollowUpOptions {
   readonly at?: Date | number | string | undefined
   /**
    * A name of 1 to 512 bytes, by which `cancel` can remove the follow-up. Only one follow-up waits under each name in
-   * the whole app, so a newer follow-up replaces an older one.
+   * the whole app, so a newer follow-up replaces an older one. With partitions, names count within a partition, and a
+   * named follow-up must have the routing value of its sender.
    */
   readonly name?: string | undefined
 }

@@ -113,7 +113,12 @@ export const limitTable = Object.freeze({
   ),
   queueLeaseTtlMs: number(3_000, 500, 600_000, 'How long a dead node keeps its partitions of a queue on a server.'),
   stopTimeoutMs: number(10_000, 1, 3_600_000, 'Timeout for a graceful stop.'),
-  linkPort: number(0, 0, 65_535, 'The port on which other nodes that share home connect to this node. 0 picks a free port.'),
+  linkPort: number(
+    0,
+    0,
+    65_535,
+    'The port on which other nodes that share home connect to this node. Partition N uses this port plus N. 0 picks a free port.',
+  ),
 })
 
 export type LimitName = keyof typeof limitTable
@@ -146,7 +151,7 @@ export interface ResolvedOptions extends Limits {
 
 /** The option names that `defineApp` accepts. */
 const appOptionNames = [
-  ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events', 'schedules'],
+  ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events', 'schedules', 'partitionBy'],
   ...['dataDir', 'nodeName', 'linkHost', ...Object.keys(limitTable)],
 ]
 

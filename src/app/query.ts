@@ -5,6 +5,7 @@ import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
 import { limitTable } from './options.ts'
+import { checkPartitionBy } from './routing.ts'
 import { checkTables, type TableReaders, type Tables } from './table.ts'
 
 export interface QueryDefinition<
@@ -23,6 +24,11 @@ export interface QueryDefinition<
    * is refused with 401 or 403. Default: every caller is allowed.
    */
   readonly caller?: CallerSchema | undefined
+  /**
+   * Selects the partition whose database the query reads: 'tenant', or the name of a top-level field of the input. It
+   * has no effect if all partitions share their tables. Default: `partitionBy` of the app.
+   */
+  readonly partitionBy?: string | undefined
   /**
    * The tables that the query's `load` function reads with `get` and `find`. `load` receives the tables and the
    * databases in the same object.
@@ -115,7 +121,18 @@ export function query<
 export function query(name: string, rawDefinition: object): AnyQuery {
   const definition = rawDefinition as QueryDefinition<StandardSchemaV1, Handles, unknown>
   checkName('query', name)
-  checkNames(`query '${name}'`, definition, ['input', 'caller', 'tables', 'databases', 'key', 'ttlMs', 'summary', 'timeoutMs', 'load'])
+  checkNames(`query '${name}'`, definition, [
+    'input',
+    'caller',
+    'partitionBy',
+    'tables',
+    'databases',
+    'key',
+    'ttlMs',
+    'summary',
+    'timeoutMs',
+    'load',
+  ])
   if (typeof definition.input?.['~standard']?.validate !== 'function') {
     throw new HeadraceError('app-invalid', `Query '${name}' has no input schema. Set input to a Standard Schema, such as z.object({ … }).`)
   }
@@ -127,6 +144,7 @@ export function query(name: string, rawDefinition: object): AnyQuery {
   }
   const { caller, tables, databases, timeoutMs, ttlMs, key } = definition
   checkCaller(`query '${name}'`, caller)
+  checkPartitionBy(`query '${name}'`, definition.partitionBy)
   checkDatabases(`query '${name}'`, databases)
   checkTables(`query '${name}'`, tables)
   const duplicateName = Object.keys(tables ?? {}).find((each) => Object.hasOwn(databases ?? {}, each))

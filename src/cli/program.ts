@@ -20,6 +20,7 @@ Examples:
   headrace scheduled ls                  list follow-ups and schedules
   headrace backup backups/monday         back up a running app
   headrace migrate app.ts                create PostgreSQL/MySQL/MariaDB tables
+  headrace partitions set 8 app.ts       change the number of partitions
   headrace tx ls app.ts                  list transactions in doubt
   headrace saga ls --url postgres://…    list parked and running sagas
   headrace lock ls --url redis://…       list locks and their holders
@@ -46,6 +47,7 @@ const commands: Readonly<Record<string, () => Promise<(program: Command) => void
   restore: async () => (await import('./restore/command.ts')).addRestore,
   migrate: async () => (await import('./migrate/command.ts')).addMigrate,
   nodes: async () => (await import('./nodes/command.ts')).addNodes,
+  partitions: async () => (await import('./partitions/command.ts')).addPartitions,
   tx: async () => (await import('./tx/command.ts')).addTx,
   saga: async () => (await import('./saga/command.ts')).addSaga,
   lock: async () => (await import('./lock/command.ts')).addLock,

@@ -51,12 +51,18 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
   )
   // 'pending' means that the node has persisted the command. The client then polls for the outcome.
   const isPersisted = sent.result === 'pending'
+  // In an app with partitions, another partition may have a different command with the same id.
+  const routingValue = isPersisted ? documentOf(sent.reply.text)?.['routingValue'] : undefined
+  const query = typeof routingValue === 'string' ? `?routingValue=${encodeURIComponent(routingValue)}` : ''
   while (sent.result === 'pending') {
     await pause(Math.min(sent.reply.retryAfterMs ?? pollMs, endAt - performance.now()), signal)
     const leftMs = endAt - performance.now()
     if (leftMs <= 0 || signal?.aborted === true) break
     path = `/outcomes/${name}/${encodeURIComponent(storedId)}`
-    sent = await retryLoop.send({ method: 'GET', path, headers, body: null, read, hedge: commandHedge }, { timeoutMs: leftMs, signal })
+    sent = await retryLoop.send(
+      { method: 'GET', path: path + query, headers, body: null, read, hedge: commandHedge },
+      { timeoutMs: leftMs, signal },
+    )
   }
   if (typeof sent.result === 'object') return sent.result
   throw errorOf(call, path, sent, id, isPersisted)

@@ -22,6 +22,7 @@ interface Case extends Partial<Record<'a' | 'b' | 'c', NodeState | null>> {
   readonly ownership?: Partial<Ownership> | null
   readonly starting?: boolean
   readonly leftMs?: number
+  readonly isWanted?: boolean
 }
 
 function situationOf({
@@ -31,6 +32,7 @@ function situationOf({
   ownership = {},
   starting: isStarting = false,
   leftMs: vacantMs = 0,
+  isWanted = false,
 }: Case): ElectionState {
   const nodes = Object.entries({ a, b, c }).flatMap(([name, state], index) => {
     if (state === null) return []
@@ -46,7 +48,7 @@ function situationOf({
   now = endMs
   const ofA = { node: 'a', owner: 'one', epoch: 1, term: 'one:1', closed: false, successor: null, ended: false, silentMs: 0 }
   const clusterState = { ownership: ownership === null ? null : { ...ofA, ...ownership }, batch: 1, server: 'one', secret: '', nodes }
-  return { self: 'b', clusterState, failureDetector, isStarting, vacantMs }
+  return { self: 'b', clusterState, failureDetector, isStarting, vacantMs, isWanted }
 }
 
 describe('shouldTakeOver', () => {
@@ -68,6 +70,22 @@ describe('shouldTakeOver', () => {
     [true, 'it starts 750 ms after the last heartbeat of an ended session', { starting: true, ownership: { ended: true, silentMs: 750 } }],
     [false, 'it starts, and the session of a silent owner is still open', { starting: true, ownership: { silentMs: 60_000 } }],
     [false, "it is a standby, and only the server's clock says that the owner is silent", { ownership: { ended: true, silentMs: 60_000 } }],
+
+    [
+      true,
+      'it was started for a partition, and both clocks show silence',
+      { isWanted: true, ownership: { silentMs: 2_000 }, a: { silentMs: 750 } },
+    ],
+    [
+      false,
+      "it was started for a partition, and only the server's clock does",
+      { isWanted: true, ownership: { silentMs: 60_000 }, a: { silentMs: 749 } },
+    ],
+    [
+      false,
+      'it was started for a partition whose owner is only slow',
+      { isWanted: true, ownership: { silentMs: 1_999 }, a: { silentMs: 1_999 } },
+    ],
 
     [true, 'the owner has left without naming a successor', { ownership: { closed: true } }],
     [true, 'it is the named successor', { ownership: { closed: true, successor: 'b' } }],

@@ -33,10 +33,12 @@ export interface ElectionState {
   readonly isStarting: boolean
   /** The time since the last owner released home, in milliseconds. */
   readonly vacantMs: number
+  /** True if this process was started to take over a partition. */
+  readonly isWanted?: boolean
 }
 
 /** Returns true if this node should open home and become the owner now. */
-export function shouldTakeOver({ self, clusterState, failureDetector, isStarting, vacantMs }: ElectionState): boolean {
+export function shouldTakeOver({ self, clusterState, failureDetector, isStarting, vacantMs, isWanted }: ElectionState): boolean {
   const { ownership, nodes } = clusterState
   // The previous process of this node was the owner and has exited. This node takes over again, because it knows why the process
   // exited, and the other nodes still see its heartbeats. If this node is draining, it hands over ownership afterwards.
@@ -48,6 +50,8 @@ export function shouldTakeOver({ self, clusterState, failureDetector, isStarting
   if (nodes.find(({ name }) => name === ownership.node)?.about.fit === false) return true
   const silentMs = failureDetector.silentMs(ownership.node)
   if (silentMs >= heartbeatTimeoutMs) return true
+  // The node has already waited for the owner before it started this process, which the clock of the database server confirms.
+  if (isWanted === true && ownership.silentMs >= heartbeatTimeoutMs && silentMs >= sessionEndedAtStartTimeoutMs) return true
   return ownership.ended && (silentMs >= sessionEndedTimeoutMs || (isStarting && ownership.silentMs >= sessionEndedAtStartTimeoutMs))
 }
 

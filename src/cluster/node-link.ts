@@ -6,7 +6,6 @@
  * only wait a little longer. An id is applied only once, so resending causes no duplicates.
  */
 import { isInternal } from '../app/command.ts'
-import { isIPv6 } from 'node:net'
 import { identityRule } from '../app/identify-caller.ts'
 import { noCounts } from '../home/contract.ts'
 import { trackValidation } from '../link/input-validation-tracker.ts'
@@ -18,7 +17,6 @@ import {
   routingRules,
   type IdentityRule,
   type Link,
-  type NodeStatus,
   type Operations,
   type OutcomeState,
   type OwnerStatus,
@@ -29,8 +27,6 @@ import {
   type Settled,
   type Taken,
 } from '../link/contract.ts'
-import { finding, quotedCharactersMax, asSentence } from '../link/doctor-report-contract.ts'
-import { nodeFindings } from '../link/cluster-diagnostics.ts'
 import { componentOperations } from '../link/component-attention.ts'
 import { callOperation, createOperations } from '../link/forward.ts'
 import { ownerExitedError } from '../link/outbound-calls.ts'
@@ -41,13 +37,11 @@ import { type DetectedProblem, ProblemLog } from '../owner/health/problem-log.ts
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { errorMessage } from '../std/errors/thrown-values.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
 import { withAbort, withTimeout } from '../std/async/timeout.ts'
-import type { HeartbeatLoop } from './heartbeat-loop.ts'
 import { PendingCommand, PendingCommands, type CommandHolder, waitingMax } from './pending-command.ts'
 import { RemoteNames } from './remote-name-lookup.ts'
-import { proofMsMax } from './peer-challenge.ts'
+import { detectClusterProblems, listNodes, urlsOf } from './node-status.ts'
 import { hasNewerCommands, successorOf } from './election.ts'
 import { OwnershipController, type OwnershipDependencies } from './ownership.ts'
 import { NodeHealthMetrics } from './health-metrics.ts'
@@ -65,13 +59,6 @@ const partitionedAfterMs = 1_000
  * commands with the same key.
  */
 const ineligibleMsMax = 5_000
-/** A node is listed as 'gone' after this long without a heartbeat, in milliseconds. */
-const silentMsMax = 2_000
-/**
- * Before this node lists the nodes, it waits for them to prove that they use the same home database. This is the poll
- * interval during that wait, in milliseconds.
- */
-const challengePollMs = 25
 
 /** The error codes that mean that the responding node is no longer the owner. */
 const ownerLostCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
@@ -95,7 +82,11 @@ export class NodeLink implements Link, CommandHolder {
     const link = new NodeLink(dependencies)
     try {
       await link.#ownership.start()
-      ProblemLog.watch(dependencies.definition.name, link.#lifetime, () => detectClusterProblems(link.#ownership.heartbeats))
+      // The home of a partition still lists a killed node that has come back and now runs other partitions. Only the agents know who is gone.
+      const applies = ({ check }: DetectedProblem): boolean => dependencies.edges === undefined || check !== 'nodes'
+      ProblemLog.watch(dependencies.definition.name, link.#lifetime, () =>
+        detectClusterProblems(link.#ownership.heartbeats).filter(applies),
+      )
       return link
     } catch (error) {
       await link.stop()
@@ -364,24 +355,10 @@ export class NodeLink implements Link, CommandHolder {
     this.#ownership.flush()
   }
 
-  /**
-   * Lists the nodes, after waiting briefly for them to prove that they use this database. Without the wait, a node that
-   * has just started would be listed as 'gone', and would list the other nodes as 'gone'.
-   */
-  async #nodes(): Promise<NodeStatus[]> {
-    const { heartbeats } = this.#ownership
-    const until = performance.now() + proofMsMax
-    while (heartbeats.peerChallenge.hasPendingProof && performance.now() < until && !this.#lifetime.isClosed) {
-      heartbeats.trigger()
-      await pause(challengePollMs, this.#lifetime.signal)
-    }
-    return nodeStatusesOf(heartbeats)
-  }
-
   #operations(): Required<Operations> {
     const { home, services, host } = this.#dependencies
     const healthMetrics = new NodeHealthMetrics(this.#dependencies.name, home, this.#ownership)
-    const { metrics, openapi, databases } = { ...noServices, ...services }
+    const { metrics, openapi, databases, partitions, routes } = { ...noServices, ...services }
     const callOwner = (name: keyof Operations, args: readonly unknown[]): Promise<unknown> =>
       this.#callOwner((owner) =>
         routingRules[name].once ? callOperation(owner, name, args).catch(rethrowAsUncertain) : callOperation(owner, name, args),
@@ -395,7 +372,10 @@ export class NodeLink implements Link, CommandHolder {
       metrics,
       openapi,
       databases,
-      nodes: () => this.#nodes(),
+      partitions,
+      routes,
+      partitionStatus: async (shouldOwn) => this.#ownership.partitionStatus(shouldOwn),
+      nodes: () => listNodes(this.#ownership.heartbeats, this.#lifetime),
       vitals: () => healthMetrics.read(),
       drain: async (node, draining) => {
         const { clusterState, failureDetector } = this.#ownership.heartbeats
@@ -404,14 +384,8 @@ export class NodeLink implements Link, CommandHolder {
           throw new HeadraceError('node-unknown', `There is no node '${node}'. List the nodes: headrace nodes.`)
         this.#ownership.heartbeats.trigger()
       },
-      reached: async (url, operationsUrl, ownServer) => {
-        // If the server listens on all interfaces, publish the address at which other nodes reach this node.
-        const toPublicUrl = (listenUrl: string): string => listenUrl.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
-        this.#ownership.urls = {
-          url: toPublicUrl(url),
-          ...(operationsUrl === undefined ? {} : { operationsUrl: operationsUrl && toPublicUrl(operationsUrl) }),
-          ...(ownServer && { ownServer }),
-        }
+      reached: async (...address) => {
+        this.#ownership.urls = urlsOf(address, host)
         this.#ownership.heartbeats.trigger()
       },
     }
@@ -440,45 +414,4 @@ export class NodeLink implements Link, CommandHolder {
  */
 function rethrowAsUncertain(error: unknown): never {
   throw HeadraceError.is(error) && (error.code === 'fenced' || error.code === 'storage-failed') ? ownerExitedError() : error
-}
-
-/**
- * Returns the current problems of the cluster. While home is unreachable, only that problem is reported, because the
- * information about the other nodes is stale.
- */
-function detectClusterProblems(heartbeats: HeartbeatLoop): DetectedProblem[] {
-  if (heartbeats.lastError === null)
-    return nodeFindings(nodeStatusesOf(heartbeats)).flatMap((found) =>
-      found.level === 'error' ? [{ check: found.check, explain: () => [found] }] : [],
-    )
-  const found = `This node cannot reach home. ${asSentence(errorMessage(heartbeats.lastError, quotedCharactersMax))}`
-  const remedy = "Check home's database server, and the network between that server and this node."
-  return [{ check: 'database', hides: ['owner', 'nodes'], explain: () => [finding('database', 'error', found, remedy)] }]
-}
-
-/**
- * Returns the status of each node. A node that has not proved that it uses this database is listed without URLs,
- * because balancers and load tests send requests to the listed URLs.
- */
-function nodeStatusesOf({ clusterState: { ownership, batch, nodes }, failureDetector, peerChallenge }: HeartbeatLoop): NodeStatus[] {
-  return nodes.map((node) => {
-    const { name, draining, about } = node
-    const { version, seen } = about
-    const isProven = peerChallenge.isProven(node)
-    const { url, operationsUrl, ownServer }: OwnershipController['urls'] = isProven ? about : { url: null }
-    const silentMs = Math.round(failureDetector.silentMs(name))
-    const owner = ownership?.node === name && !ownership.closed
-    return {
-      name,
-      url,
-      ...(operationsUrl === undefined ? {} : { operationsUrl }),
-      ...(ownServer && { ownServer }),
-      state: !isProven || silentMs > silentMsMax ? 'gone' : draining ? 'draining' : 'ready',
-      owner,
-      epoch: owner ? ownership.epoch : null,
-      lag: owner || seen === 0 ? 0 : Math.max(0, batch - seen),
-      version,
-      silentMs,
-    }
-  })
 }

@@ -21,15 +21,27 @@ import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { CacheFreshness } from './cache-freshness.ts'
 import { NodeLink } from './node-link.ts'
+import { type NodeUrls, urlsOf } from './node-status.ts'
+import type { OwnershipDependencies } from './ownership.ts'
 
 export interface OpenAppOptions
   extends Pick<
-    OpenOwnerOptions,
-    'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'previousOwner' | 'watch' | 'now' | 'performRunner' | 'onOpen'
-  > {
+      OpenOwnerOptions,
+      | 'definition'
+      | 'dataDir'
+      | 'leaveQueue'
+      | 'stopping'
+      | 'previousOwner'
+      | 'watch'
+      | 'now'
+      | 'performRunner'
+      | 'onOpen'
+      | 'allPartitions'
+    >,
+    Pick<OwnershipDependencies, 'edges' | 'onLayoutChange'> {
   readonly identify: Link['identify']
   /** Called after home has been opened, so that the app's database files exist. */
-  readonly openLoader: () => Promise<QueryLoader>
+  readonly openLoader: (partition?: number) => Promise<QueryLoader>
   readonly services: Pick<OpenOwnerOptions['services'], 'metrics' | 'openapi'>
   /** Wraps the function that opens home, for example to retry while its file is in use, or to observe commits in tests. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
@@ -93,7 +105,8 @@ function withDefaultOutcomesMax({ name: app, options }: Definition): Definition[
   return { ...options, outcomesMax }
 }
 
-async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
+/** Opens an app whose home is already chosen. If `checksTables` is true, a mismatch of a declared table fails the start. */
+export async function openOnHome(options: OpenAppOptions, checksTables = options.previousOwner === null): Promise<RunningApp> {
   const {
     definition,
     identify,
@@ -106,7 +119,10 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
     services: baseServices,
     ...ownerOptions
   } = options
-  const openLoader = (): Promise<QueryLoader> => checkTables(options).then(open)
+  const openLoader = async (): Promise<QueryLoader> => {
+    if (checksTables) await checkTables(options)
+    return open()
+  }
   const services = { ...baseServices, ...componentOperations(), databases: databasesOperation(definition.databases) }
   const authenticator = new Authenticator(identify, definition.options.queriesMax)
   const { nodeName = nodeIdentity.name, linkHost, linkPort } = definition.options
@@ -116,7 +132,7 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
       ...ownerOptions,
       definition,
       authenticator,
-      hasOtherNodes: false,
+      hasOtherNodes: options.edges?.mayResend ?? false,
       openHome: wrapOpenHome?.(openHome) ?? openHome,
       openQueries: async () => new Queries(definition, await openLoader()),
       services: { ...services, ...singleNodeOperations(nodeName, version) },
@@ -151,8 +167,8 @@ async function openOnHome(options: OpenAppOptions): Promise<RunningApp> {
  * Checks the declared tables when a node starts, and throws 'table-invalid' on a mismatch. A restarted owner skips the
  * check, so that only the commands that use an invalid table fail.
  */
-async function checkTables({ definition, dataDir, previousOwner }: OpenAppOptions): Promise<void> {
-  if (previousOwner !== null || declaredTables(definition).length === 0) return
+export async function checkTables({ definition, dataDir }: Pick<OpenAppOptions, 'definition' | 'dataDir'>): Promise<void> {
+  if (declaredTables(definition).length === 0) return
   const readers = await openReaders({ dataDir, databases: definition.databases, statementTimeoutMs: definition.options.statementTimeoutMs })
   try {
     await checkDeclaredTables(definition, (name) => readers.database(name))
@@ -162,16 +178,16 @@ async function checkTables({ definition, dataDir, previousOwner }: OpenAppOption
 }
 
 /** Implements the node operations for a file-based home, which always has exactly one node. */
-function singleNodeOperations(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
-  let urls: Pick<NodeStatus, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
+export function singleNodeOperations(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
+  let urls: NodeUrls = { url: null }
   const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })
   return {
     nodes: async () => [self()],
     drain: async (node) => {
       throw new HeadraceError(node === name ? 'node-alone' : 'node-unknown')
     },
-    reached: async (url, operationsUrl, ownServer) => {
-      urls = { url, ...(operationsUrl === undefined ? {} : { operationsUrl }), ...(ownServer && { ownServer }) }
+    reached: async (...address) => {
+      urls = urlsOf(address)
     },
   }
 }

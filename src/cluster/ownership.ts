@@ -11,6 +11,7 @@
 import { isInternal, publicNamesOf } from '../app/command.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
+import { type PartitionStatus, sealedOwner } from '../home/partition-contract.ts'
 import type { LinkClient } from '../link/client.ts'
 import type { AppDescription } from '../link/contract.ts'
 import { forward } from '../link/forward.ts'
@@ -33,7 +34,8 @@ import { repeatUntilFresh, type Moment } from './home-response-age.ts'
 import { Eligibility, probeQueue, checkPrerequisites } from './owner-eligibility.ts'
 import type { CacheFreshness } from './cache-freshness.ts'
 import { DatabaseReachability } from './database-reachability.ts'
-import { listenForPeers } from './peers.ts'
+import { edgeIdentity, listenForEdges, listenForPeers } from './peers.ts'
+import type { NodeUrls } from './node-status.ts'
 import { PeerChallenge } from './peer-challenge.ts'
 import { NodeReadiness } from './readiness.ts'
 import { type PendingQueue, StandbyLink } from './standby-link.ts'
@@ -66,13 +68,26 @@ export interface OwnershipDependencies
   /** The version of Headrace. */
   readonly version: string
   readonly links: Pick<LinkServerOptions, 'watch' | 'past'>
+  /** Present if home belongs to a partition. The edges of all nodes then connect to the owner themselves. */
+  readonly edges?: EdgeAccess | undefined
+  /** Called if the app has gained or lost its partitions while this node runs. The node must then start again. */
+  readonly onLayoutChange?: (() => void) | undefined
+}
+
+export interface EdgeAccess {
+  /** The socket for the edges of this node. */
+  readonly path: string
+  /** The pre-shared key for the edges of other nodes, in base64url. */
+  readonly key: string
+  /** True if edges may have sent commands to an earlier owner of the partition. */
+  readonly mayResend: boolean
 }
 
 export class OwnershipController {
   role: 'standby' | 'changing' | 'owner' | 'ended' = 'changing'
   owner: Owner | null = null
   /** The URLs at which clients and operators reach this node. */
-  urls: Pick<NodeInfo, 'url' | 'operationsUrl' | 'ownServer'> = { url: null }
+  urls: NodeUrls = { url: null }
   readonly #dependencies: OwnershipDependencies
   readonly #pending: PendingQueue
   readonly #standby: StandbyLink
@@ -83,6 +98,8 @@ export class OwnershipController {
     repeatUntilFresh(async (sentAt) => this.#onClusterState(await this.#sendHeartbeat(), sentAt)),
   )
   #ownsSince = 0
+  /** True if placement has chosen this node for the partition. */
+  #isWanted = false
   /** The promise of the most recently started role transition. Never rejects. */
   #transition: Promise<void> = Promise.resolve()
   /** This lifetime also tracks the work of `Owner` instances that have lost ownership, until they have stopped applying commands. */
@@ -114,7 +131,8 @@ export class OwnershipController {
 
   /** Joins the cluster, and takes over if home has no owner. Throws home's error if joining or opening home fails. */
   async start(): Promise<void> {
-    const { definition, dataDir, home, host, port, links } = this.#dependencies
+    const { definition, dataDir, home, host, port, links, edges } = this.#dependencies
+    const isOpen = (): boolean => this.role === 'owner' && !this.#lifetime.isClosed
     const describe = async (): Promise<AppDescription> => describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 })
     const peers = await listenForPeers(
       { ...forward(() => this.owner ?? throwOwnerChanged()), describe, identity: null },
@@ -123,11 +141,13 @@ export class OwnershipController {
       // always rejected.
       {
         ...links,
-        isOpen: () => this.role === 'owner' && !this.#lifetime.isClosed,
-        keyFor: (identity) => this.#peerChallenge.keyFor(identity),
+        isOpen,
+        keyFor: (identity) =>
+          edges && identity === edgeIdentity ? Buffer.from(edges.key, 'base64url') : this.#peerChallenge.keyFor(identity),
       },
     )
     this.#peers = peers
+    if (edges !== undefined) await listenForEdges(peers, edges.path, isOpen)
     const nodeInfo = (): NodeInfo => this.#nodeInfo(peers.port)
     await home.join(nodeInfo())
     this.#heartbeats = await HeartbeatLoop.create({
@@ -167,7 +187,7 @@ export class OwnershipController {
   }
 
   #nodeInfo(port: number): NodeInfo {
-    const { home, host, version, definition, freshness } = this.#dependencies
+    const { home, host, version, definition, freshness, onLayoutChange } = this.#dependencies
     const fit = this.role !== 'standby' || this.#eligibility.isEligible
     const { client } = this.#standby
     const sends = this.#pending.size > 0 || (client !== null && (this.role === 'changing' || client.hasUnreadCalls))
@@ -176,6 +196,7 @@ export class OwnershipController {
     const names = { commands, queries: [...definition.queries.keys()], ...(internal.length > 0 && { internal }) }
     const problem = this.#readiness.localProblem
     const unavailable = this.owner?.unavailableDatabases ?? []
+    const isRouted = [...definition.commands.values()].every(({ options }) => options.partitionBy !== undefined)
     return {
       host,
       port,
@@ -185,6 +206,7 @@ export class OwnershipController {
       ...names,
       ...(home.servers.length > 0 && { servers: home.servers }),
       ...(unavailable.length > 0 && { unavailable }),
+      ...(isRouted && onLayoutChange !== undefined && { followsPartitions: true }),
       seen: freshness.knownBatch,
       fit,
       sends,
@@ -194,9 +216,13 @@ export class OwnershipController {
 
   #onClusterState(clusterState: ClusterState, sentAt: Moment): void {
     const { name, home, freshness } = this.#dependencies
-    const { ownership, nodes, batch, server, lost } = clusterState
+    const { ownership, nodes, batch, server, lost, isHeld = false } = clusterState
     this.#standby.checkReachability()
     this.#readiness.observe(clusterState)
+    if (ownership?.node === sealedOwner) {
+      this.owner?.loseOwnership(new HeadraceError('fenced', 'The number of partitions has changed.'))
+      return this.#dependencies.onLayoutChange?.()
+    }
     if (this.role === 'standby') {
       this.#standby.follow(ownership?.owner)
       const { isEligible, hasCooledDown } = this.#eligibility
@@ -212,7 +238,9 @@ export class OwnershipController {
       this.owner?.loseOwnership(lost ?? new HeadraceError('fenced', `The node '${ownership?.node}' owns home now.`))
       return
     }
-    freshness.confirmOwnership(sentAt, { server, term: ownership.term, batch })
+    this.owner?.hold(isHeld)
+    // A held home may be sealed at any moment, and the owners of its successors do not wait for this node.
+    if (!isHeld) freshness.confirmOwnership(sentAt, { server, term: ownership.term, batch })
     for (const node of nodes)
       if (this.heartbeats.failureDetector.silentMs(node.name) > nodeExpiryMs) detach(home.removeNode(node).catch(ignoreError))
     const isDraining = nodes.some((node) => node.name === name && node.draining)
@@ -224,13 +252,32 @@ export class OwnershipController {
   }
 
   /**
-   * True if this node should become the owner because its newer app defines commands that the owner lacks, and home
-   * does not yet record this node as the owner's successor.
+   * True if this node should become the owner, and home does not yet record this node as the owner's successor. Placement
+   * chooses the owner of a partition. Otherwise a node should become the owner if its newer app defines commands that
+   * the owner lacks.
    */
   get #shouldRequestOwnership(): boolean {
-    const { name } = this.#dependencies
+    const { name, edges } = this.#dependencies
     const { clusterState } = this.heartbeats
-    return clusterState.ownership?.successor !== name && hasNewerCommands({ self: name, clusterState })
+    if (clusterState.ownership?.successor === name) return false
+    return edges === undefined ? hasNewerCommands({ self: name, clusterState }) : this.#isWanted
+  }
+
+  /** Returns the status of this process for its node, and records whether placement has chosen that node for the partition. */
+  partitionStatus(shouldOwn: boolean): PartitionStatus {
+    if (shouldOwn && !this.#isWanted) this.heartbeats.trigger()
+    this.#isWanted = shouldOwn
+    const { clusterState, lastError } = this.heartbeats
+    const { backlog = 0, perSecond = 0 } = this.owner?.partitionStatus ?? {}
+    return {
+      isOwner: this.role === 'owner',
+      isHealthy: lastError === null && this.#eligibility.isEligible,
+      epoch: clusterState.ownership?.epoch ?? 0,
+      address: { host: this.#dependencies.host, port: this.#peers?.port ?? 0 },
+      problem: this.#readiness.reason,
+      backlog,
+      perSecond,
+    }
   }
 
   /** Checks whether this node is able to be the owner. If it is able, and should be the owner, requests ownership. */
@@ -285,6 +332,7 @@ export class OwnershipController {
       clusterState,
       failureDetector,
       isStarting,
+      isWanted: this.#isWanted,
       vacantMs: ownership?.closed === true ? leftMs : 0,
     })
   }
@@ -325,7 +373,7 @@ export class OwnershipController {
     // over from an ineligible owner.
     if (clusterState.nodes.some(({ name, about }) => name === dependencies.name && !about.fit)) await this.#sendHeartbeat()
     try {
-      const hasOtherNodes = clusterState.nodes.some(({ name }) => name !== dependencies.name)
+      const hasOtherNodes = dependencies.edges?.mayResend === true || clusterState.nodes.some(({ name }) => name !== dependencies.name)
       owner = await openOwner({
         ...dependencies,
         previousOwner,
@@ -350,6 +398,8 @@ export class OwnershipController {
     this.owner = owner
     this.role = 'owner'
     this.#standby.close(new HeadraceError('owner-changed'))
+    // The status of a partition includes the new epoch, which the next heartbeat reads.
+    if (dependencies.edges !== undefined) this.heartbeats.trigger()
     this.#pending.resend()
   }
 
@@ -389,6 +439,8 @@ export class OwnershipController {
   #standBy(): void {
     if (this.role === 'ended') return
     this.role = 'standby'
+    // The agent repeats its choice with each request for the status. If the agent hangs, its last choice must not take the partition back.
+    this.#isWanted = false
     this.#standby.open()
     this.#pending.resend()
   }

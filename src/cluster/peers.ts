@@ -2,7 +2,7 @@
  * The links between nodes. They use TLS over TCP, with a pre-shared key that is derived from a secret in home (see
  * `peer-challenge.ts`). A party that cannot read home can neither read nor send data on a link.
  */
-import type { Socket } from 'node:net'
+import { createServer as createLocalServer, type Socket } from 'node:net'
 import { connect, createServer } from 'node:tls'
 import type { Link } from '../link/contract.ts'
 import { LinkServer, type LinkServerOptions } from '../link/server.ts'
@@ -78,6 +78,17 @@ export async function listenForPeers(
       { cause: error },
     )
   }
+}
+
+/** The identity with which an edge connects to the owner of a partition on another node. */
+export const edgeIdentity = 'edge'
+
+/** Lets the edges of this node connect to the same server as other nodes do, through a socket that needs no key. */
+export function listenForEdges(server: LinkServer, path: string, isOpen: () => boolean): Promise<void> {
+  return server.acceptAt({
+    at: { path },
+    createServer: (accept) => createLocalServer((socket) => (isOpen() ? accept(socket) : socket.destroy())),
+  })
 }
 
 export function connectToPeer({ host, port }: Address, credentials: PeerCredentials): Socket {

@@ -123,6 +123,8 @@ export interface LogMessage {
 export interface WriterOptions {
   readonly app: string
   readonly topic: string
+  /** The app's partition. The writers of different partitions do not fence each other, and have separate receipts. */
+  readonly partition?: number | undefined
 }
 
 export interface LogWriter {

@@ -321,6 +321,8 @@ export interface ConnectOptions {
   readonly idleMsMin?: number | undefined
   /** The name of the app. Migrations and checks use it to distinguish the app's tables from those of other apps. */
   readonly app?: string | undefined
+  /** The PostgreSQL schema of a partition's home. It replaces the schema of Headrace's own tables. */
+  readonly homeSchema?: string | undefined
 }
 
 /** The handle of a database that can take part in global transactions. Its `connect` method creates the participant. */
@@ -330,6 +332,8 @@ export interface ParticipantHandle<Name extends string = string> extends Databas
    * itself, so only a standalone coordinator calls `connect`. Default: false.
    */
   readonly embedded?: boolean
+  /** Present if the database consists of one shard for each partition. Only the handles of the shards can then connect. */
+  readonly shards?: readonly ParticipantHandle<Name>[]
   /**
    * Creates the participant. It connects lazily, so this call resolves even if the server is unavailable. Throws if the
    * driver library is missing or an option is invalid.

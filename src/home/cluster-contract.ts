@@ -7,6 +7,7 @@
  */
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { Home, HomeOptions } from './contract.ts'
+import type { Announcement } from './partition-contract.ts'
 
 /** Distinguishes a node from the other nodes that share home. */
 export interface NodeIdentity {
@@ -57,6 +58,10 @@ export interface NodeInfo {
    */
   readonly challenge?: string
   readonly repeats?: readonly string[]
+  /** Present in the root of an app with partitions. */
+  readonly partitions?: Announcement
+  /** Present if the node has no partitions, and goes on with partitions when its home is sealed. */
+  readonly followsPartitions?: true
 }
 
 /** A node's row in home's node table. */
@@ -107,6 +112,8 @@ export interface ClusterState {
    * list contains a node without a `challenge`, the random value with which nodes verify that they share a database.
    */
   readonly isSubscriber?: boolean
+  /** Present while `headrace partitions set` asks the owner to start no batch (`resize/hold.ts`). */
+  readonly isHeld?: true
   /**
    * Set if home lacks batches that this node committed as the owner. This happens after a database failover to a
    * lagging standby server.
@@ -197,6 +204,8 @@ export interface SharedHome {
    * not seen any batch yet.
    */
   invalidatedSince(since: ObservedBatch | null): Promise<Invalidations>
+  /** Like `invalidatedSince`, for the homes in several schemas of this database, in one message. The map is keyed by schema. */
+  invalidatedInPartitions(since: ReadonlyMap<string, ObservedBatch | null>): Promise<Invalidations[]>
   /** Removes this node from the node list and closes the database connections. */
   close(): Promise<void>
 }

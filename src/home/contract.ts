@@ -16,6 +16,7 @@ import type { HealthProbe } from '../std/async/health-probe.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { FollowUpChanges, FollowUpOrigin, FollowUpStore } from './follow-up-contract.ts'
 import type { EntrySearch, OutcomeSearch, OutcomeSummary, SearchPage } from './history-contract.ts'
+import type { Partition } from './partition-contract.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
@@ -79,6 +80,8 @@ export interface StoredOutcome {
    * by how long home has been open.
    */
   readonly at: number
+  /** The outcomes of other commands with this id. They were in different partitions before the number of partitions changed. */
+  readonly duplicates?: readonly StoredOutcome[]
 }
 
 export interface DeadLetter extends Omit<Entry, 'suspect'> {
@@ -579,6 +582,10 @@ export interface HomeOptions {
   readonly databases: readonly DatabaseHandle[]
   /** The name of the database that is home. If null, home is a separate SQLite file in the data directory. */
   readonly home: string | null
+  /** Present if home belongs to a partition. */
+  readonly partition?: Partition | undefined
+  /** True if the database's own tables are the sealed root of an app with partitions (see `partition-contract.ts`). */
+  readonly isRoot?: boolean
   /** The maximum time to wait for database servers at startup, in milliseconds. */
   readonly databaseWaitMs: number
   /**

@@ -42,8 +42,12 @@ export interface PerformProgress {
   readonly isSuspect?: boolean | undefined
 }
 
-/** The lane of the follow-ups that need no call of `perform`. Any other lane has the name of the command to perform. */
+/** The lane of the follow-ups that need no call of `perform`. Each command with `perform` has a lane with its name. */
 export const applyLane = ''
+
+/** Returns the lane in which follow-ups wait until another partition has stored them. No command has such a name. */
+export const outgoingLane = (partition: number): string => `>${partition}`
+export const isOutgoingLane = (lane: string): boolean => lane.startsWith('>')
 
 export interface StoredFollowUp extends FollowUpOrigin {
   readonly lane: string
@@ -66,6 +70,8 @@ export interface StoredFollowUp extends FollowUpOrigin {
   readonly input: string
   readonly traceparent?: string | undefined
   readonly progress?: PerformProgress | undefined
+  /** Present in an outgoing lane. With the number, it orders the rows for their target (`owner/follow-ups/cross-partition.ts`). */
+  readonly term?: number | undefined
 }
 
 /** Changes to the stored follow-ups. Home first deletes and then inserts, so a row is updated by doing both. */
@@ -76,6 +82,8 @@ export interface FollowUpChanges {
   readonly insert: readonly StoredFollowUp[]
   /** The new state of the app's schedules, as text in a format that the owner defines. */
   readonly schedules?: string | undefined
+  /** Replaces the text that `Home.positions` returns. A partition uses it to record what it has received from the other partitions. */
+  readonly positions?: string | undefined
   /** If true, home records its current location as the place where `perform` may be called (see `FollowUpSummary.location`). */
   readonly allowsPerform?: boolean | undefined
 }

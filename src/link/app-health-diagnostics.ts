@@ -35,8 +35,33 @@ export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'dat
 
 /** The order of the findings in the report. A problem found by an earlier check may be the cause of the problems found by later checks. */
 const checkOrder = [
-  ...['process', 'database', 'owner', 'disk', 'held-row', 'home', 'in-doubt', 'nodes', 'events', 'blocked-keys', 'dead-letters'],
-  ...['dead-events', 'dead-messages', 'parked-sagas', 'commands', 'slow-command', 'tenants', 'engine', 'draining', 'troubles', 'ready'],
+  ...[
+    'process',
+    'database',
+    'owner',
+    'partitions',
+    'disk',
+    'held-row',
+    'home',
+    'in-doubt',
+    'nodes',
+    'events',
+    'blocked-keys',
+    'dead-letters',
+  ],
+  ...[
+    'dead-events',
+    'dead-messages',
+    'parked-sagas',
+    'commands',
+    'slow-command',
+    'tenants',
+    'skew',
+    'engine',
+    'draining',
+    'troubles',
+    'ready',
+  ],
 ]
 const componentChecks: Readonly<Record<ComponentKind, { readonly check: string; readonly one: string; readonly many?: string }>> = {
   'dead-message': { check: 'dead-messages', one: 'dead message' },
@@ -169,7 +194,9 @@ function nodeListFindings(nodes: ProbeResult<readonly NodeStatus[]>, databases: 
   if (!('answer' in nodes))
     return [finding('nodes', 'unknown', `The list of nodes is not available. ${nodes.reason}`, 'Run the check against another node.')]
   const isShared = nodes.answer.length > 1
-  if (isShared && databases.some(isDatabaseFailure))
+  // The nodes of an app with shards find each other through any shard.
+  const hasLiveShard = databases.some(({ check, level, details }) => check === 'database' && level === 'ok' && details?.['partitions'])
+  if (isShared && databases.some(isDatabaseFailure) && !hasLiveShard)
     return [
       finding(
         'nodes',

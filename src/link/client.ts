@@ -33,7 +33,6 @@ import {
   type RequestName,
   type Sender,
   type Settled,
-  type Taken,
 } from './contract.ts'
 import { protocolError, fitsFrame, type Frame, FrameWriter, textBytesMax } from './frames.ts'
 import { ReconnectingSocket } from './reconnecting-socket.ts'
@@ -58,6 +57,11 @@ export interface LinkClientOptions {
    * processes have exited while handling it, because the request may be causing the crashes.
    */
   readonly requestAttemptsMax?: Readonly<Record<string, number>>
+  /**
+   * If true, a command that several owners have failed to decide for `unavailableMsMax` fails with 'outcome-unknown'. This is
+   * for links whose owners no supervisor in this process watches.
+   */
+  readonly limitsResends?: boolean
   /** If true, the client pings the owner even while no call is waiting for a reply. */
   readonly pingsWhenIdle?: boolean
   /** Called when the connection to the owner is lost. */
@@ -75,6 +79,8 @@ const unreadMsMax = 200
  * the owner five times.
  */
 const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 8 }
+/** See `limitsResends`. */
+const commandAttemptsMax = 3
 
 type LinkState = 'starting' | 'owned' | 'away' | 'lost' | 'closed'
 
@@ -144,9 +150,10 @@ export class LinkClient implements Link {
     return this.#request('identify', [headers], signal)
   }
 
-  readonly take = withTracing((message, caller) => this.#take(message, caller))
+  take = withTracing((message, caller) => this.send(message, caller))
 
-  #take(message: CommandMessage, caller: Caller): Taken {
+  /** Like `take`, for a command whose trace has already been started. */
+  send(message: CommandMessage, caller: Caller): OutboundCommand {
     const call = new OutboundCommand(this, this.#nextNumber(), message, caller)
     const refusal = this.#refusal() ?? sizeErrorOf(message.input)
     if (refusal === null) this.#add(call.number, call)
@@ -333,6 +340,7 @@ export class LinkClient implements Link {
     this.#frames = new FrameWriter()
     this.#lostTimer = setTimeout(() => this.markLost(new HeadraceError('not-ready')), this.#options.unavailableMsMax)
     for (const call of [...this.#inFlight]) {
+      if (call instanceof OutboundCommand && this.#options.limitsResends === true) this.#limitResends(call)
       if (!(call instanceof OutboundRequest)) continue
       if (!call.mayHaveRun && call.attempts < (requestAttemptsMax[call.method] ?? Number.POSITIVE_INFINITY)) continue
       this.#remove(call.number)
@@ -342,6 +350,13 @@ export class LinkClient implements Link {
           : new HeadraceError('query-failed', `The process that handles this request exited ${call.attempts} times before it replied.`),
       )
     }
+  }
+
+  #limitResends(command: OutboundCommand): void {
+    const now = performance.now()
+    command.interruptedAt ??= now
+    if (command.attempts >= commandAttemptsMax && now - command.interruptedAt > this.#options.unavailableMsMax)
+      this.#remove(command.number)?.fail(new HeadraceError('outcome-unknown'))
   }
 
   /** Fails all calls in flight. Commands that an owner may already have applied fail with `uncertainError`. */

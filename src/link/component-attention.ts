@@ -26,6 +26,9 @@ const nextProcesses = {
   app: { label: "The app's process", timeoutMs: 3_500 },
 }
 
+export const notOpenMessage =
+  'No open queue, orchestrator or coordinator of this node offers this action for the item. List the items again.'
+
 let processName: string | undefined
 const runningReads = new WeakMap<AttentionSource, { readonly limit: number; readonly groups: Promise<ComponentGroup[]> }>()
 
@@ -54,7 +57,7 @@ export function componentOperations(next?: {
       const fail = (message: string): AttentionResult[] => others.map((ref) => resultOf(ref, 'failed', message))
       const rest =
         next === undefined
-          ? fail('No open queue, orchestrator or coordinator of this node offers this action for the item. List the items again.')
+          ? fail(notOpenMessage)
           : await next.operations.actOnComponents({ ...request, refs: others }).catch((error: unknown) => fail(errorMessage(error)))
       return [...results, ...rest]
     },
@@ -88,7 +91,7 @@ function sharedRead(source: AttentionSource, limit: number): Promise<ComponentGr
   return groups
 }
 
-const unreadGroup = (kind: ComponentKind, error: string): ComponentGroup => ({
+export const unreadGroup = (kind: ComponentKind, error: string): ComponentGroup => ({
   kind,
   id: error,
   advice: null,

@@ -17,12 +17,14 @@ import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'
 import type { FollowUpFilter } from '../home/follow-up-contract.ts'
+import type { Layout, PartitionStatus } from '../home/partition-contract.ts'
 import type { DeadItem } from '../queue/outbox/feed-contract.ts'
 import type { AttentionRequest, AttentionResult, ComponentGroup } from './attention-contract.ts'
 import type { Finding } from './doctor-report-contract.ts'
 import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpView } from './follow-up-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
 import type { Activity, CommandFilter, CommandPage, CommandStory } from './history-contract.ts'
+import type { FollowUpPage, PartitionView, Routes } from './partition-contract.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
 export const unavailableMsMax = 30_000
@@ -110,6 +112,8 @@ export interface Taken {
    * is ready first, `settled` is called instead.
    */
   keep(): void
+  /** Present if a field of the input has selected the command's partition. See `CommandAddress.routingValue`. */
+  readonly routingValue?: string | undefined
 }
 
 /** The state of a command id: done with an outcome, pending, or unknown. */
@@ -119,6 +123,8 @@ export interface CommandAddress {
   readonly command: string
   readonly tenant: string
   readonly id: string
+  /** The value of the field that selected the command's partition. Without it, every partition is asked for the command. */
+  readonly routingValue?: string | undefined
 }
 
 export interface QueryMessage extends Sender {
@@ -130,6 +136,8 @@ export interface QueryMessage extends Sender {
    * reader, which uses new database connections when the number changes.
    */
   readonly silences?: number | undefined
+  /** The partition whose database the reader uses, if each partition has its own. */
+  readonly partition?: number | undefined
 }
 
 /** The facts about an app that an edge needs, because the edge does not load the app itself. */
@@ -151,6 +159,8 @@ export interface AppDescription {
   readonly recovered: { readonly waiting: number; readonly redone: number }
   /** A message that states which command rate this machine can sustain. Absent if the machine has enough disk space and memory. */
   readonly room?: string
+  /** Present if the app has partitions. The layout may change later, which the operation `routes` reports. */
+  readonly layout?: Layout
 }
 
 export interface OwnerStatus {
@@ -205,6 +215,8 @@ export interface NodeStatus {
   readonly version: string
   /** The time since the node's last heartbeat, in milliseconds. */
   readonly silentMs: number
+  /** The partitions that this node owns. Present only if the app has partitions. */
+  readonly partitions?: readonly number[]
 }
 
 /**
@@ -308,10 +320,21 @@ export interface Operations {
   databases?(): Promise<Finding[]>
   /** Lists the nodes that share this home. */
   nodes(): Promise<readonly NodeStatus[]>
+  /** Lists the app's partitions, in order. Throws 'route-unknown' if the app has none. */
+  partitions?(): Promise<readonly PartitionView[]>
   /** Starts or stops draining a node. Throws 'node-unknown', or 'node-alone' if no other node could take over. */
   drain(node: string, draining: boolean): Promise<void>
   /** Records the address on which this node listens. */
   reached(...address: NodeAddress): Promise<void>
+  /**
+   * For an edge of an app with partitions: returns the routes as soon as they differ from `version`, or null after a
+   * short wait. `hasUnreadCalls` is true if the edge has sent commands that their owner may not have received.
+   */
+  routes?(version: string, hasUnreadCalls: boolean): Promise<Routes | null>
+  /** For the node that runs a partition's process: returns its status. If `shouldOwn` is true, the process requests ownership. */
+  partitionStatus?(shouldOwn: boolean): Promise<PartitionStatus>
+  /** Stores follow-ups from another partition. Resolves when they are committed. Repeating the call stores nothing twice. */
+  deliver?(page: FollowUpPage): Promise<void>
 }
 
 export interface Link {
@@ -385,8 +408,12 @@ const operationTable = {
   troubles: { by: 'owner' },
   databases: { by: 'node' },
   nodes: { by: 'node' },
+  partitions: { by: 'node' },
   drain: { by: 'node' },
   reached: { by: 'node' },
+  routes: { by: 'node' },
+  partitionStatus: { by: 'node' },
+  deliver: { by: 'owner' },
 } as const satisfies Record<OperationName, Pick<RoutingRule, 'text' | 'once'> & Required<Pick<RoutingRule, 'by'>>>
 
 export type OwnerOperationName = {

@@ -28,6 +28,8 @@ export interface FollowUpView {
   readonly lastFailure: FollowUpFailure | null
   /** The time of the next call after a failed one, in milliseconds since 1970. */
   readonly retryAt: number | null
+  /** Present while the follow-up is on its way to another partition. The value is that partition. */
+  readonly target?: number
 }
 
 export interface ScheduleView {

@@ -3,6 +3,7 @@
  * even if a database is unresponsive.
  */
 import type { FollowUpMetrics } from './follow-up-contract.ts'
+import type { PartitionView } from './partition-contract.ts'
 
 /**
  * The reasons why writes can fail:
@@ -79,4 +80,6 @@ export interface HealthMetrics {
   readonly owner: OwnerHealthMetrics | null
   /** The cluster's metrics, or null if home is a SQLite file. */
   readonly shared: ClusterHealthMetrics | null
+  /** Present if the app has partitions. `owner` then covers the partitions that this node owns. */
+  readonly partitions?: readonly PartitionView[]
 }

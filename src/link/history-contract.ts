@@ -142,4 +142,6 @@ export interface Activity {
   readonly commands: readonly CommandActivity[]
   /** The queries that the owner's node has served in the last minute, sorted by `meanMs`, highest first. */
   readonly queries: readonly QueryActivity[]
+  /** Present if the app has partitions. The figures leave out these partitions, because their owners have not responded. */
+  readonly missingPartitions?: readonly number[]
 }

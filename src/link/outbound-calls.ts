@@ -28,7 +28,10 @@ export class OutboundCommand implements OutboundCall, Taken {
   readonly #client: PersistRequester
   readonly #message: CommandMessage
   #wantsPersist = false
-  #wasSent = false
+  /** The number of times that the command has been sent. */
+  attempts = 0
+  /** The time when the command first lost its connection to an owner, on the monotonic clock. */
+  interruptedAt: number | undefined
 
   constructor(client: PersistRequester, number: number, message: CommandMessage, caller: Caller) {
     this.#client = client
@@ -47,7 +50,7 @@ export class OutboundCommand implements OutboundCall, Taken {
 
   /** True if the command has been sent to the current owner or to a previous owner. */
   get mayHaveRun(): boolean {
-    return this.#wasSent || this.#message.again
+    return this.attempts > 0 || this.#message.again
   }
 
   keep(): void {
@@ -71,7 +74,7 @@ export class OutboundCommand implements OutboundCall, Taken {
     frames.text(caller)
     frames.text(input)
     frames.text(traceparent)
-    this.#wasSent = true
+    this.attempts += 1
     if (!this.#wantsPersist) return
     frames.begin(toOwner.persist)
     frames.number(this.number)

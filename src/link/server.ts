@@ -27,37 +27,44 @@ export interface LinkServerOptions extends Pick<ConnectionDependencies, 'watch' 
 
 export class LinkServer {
   readonly #dependencies: ConnectionDependencies
-  readonly #server: Server
+  /** The first server is the one that `open` has started. */
+  readonly #servers: Server[] = []
   readonly #connections = new Set<Connection>()
   readonly #lifetime = new Lifetime()
 
   /** Starts the server, and resolves when edges can connect. */
   static async open(link: Link, options: LinkServerOptions): Promise<LinkServer> {
     const server = new LinkServer({ ...options, link, description: JSON.stringify(await link.describe()) })
-    // Keep the 'error' listener after startup, because a failure to accept a connection also emits 'error'. That error can be
-    // ignored, since the edge retries.
-    await new Promise<void>((resolve, reject) => server.#server.on('error', reject).listen(options.at, resolve))
-    if (options.at.path !== undefined) inheritPermissions(options.at.path)
+    await server.acceptAt(options)
     return server
   }
 
-  private constructor(dependencies: ConnectionDependencies & Pick<LinkServerOptions, 'createServer'>) {
+  private constructor(dependencies: ConnectionDependencies) {
     this.#dependencies = dependencies
-    this.#server = (dependencies.createServer ?? createServer)((socket) => {
+  }
+
+  /** Accepts connections at a further address. */
+  async acceptAt({ at, createServer: create = createServer }: Pick<LinkServerOptions, 'at' | 'createServer'>): Promise<void> {
+    const server = create((socket) => {
       const connection: Connection = new Connection(
         socket,
-        dependencies,
+        this.#dependencies,
         () => this.#collectMetrics(connection),
         () => this.#dropEarlier(connection),
       )
       this.#connections.add(connection)
       socket.on('close', () => this.#connections.delete(connection))
     })
+    // Keep the 'error' listener after startup, because a failure to accept a connection also emits 'error'. That error can be
+    // ignored, since the edge retries.
+    await new Promise<void>((resolve, reject) => server.on('error', reject).listen(at, resolve))
+    this.#servers.push(server)
+    if (at.path !== undefined) inheritPermissions(at.path)
   }
 
   /** The TCP port, or 0 if the server does not listen on a TCP port. */
   get port(): number {
-    const address = this.#server.address()
+    const address = this.#servers[0]?.address()
     return typeof address === 'object' && address !== null ? address.port : 0
   }
 
@@ -79,7 +86,7 @@ export class LinkServer {
   /** Sends all pending replies, and then closes the connections and the server. */
   close(): Promise<void> {
     return this.#lifetime.close(() => {
-      const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()))
+      const closed = Promise.all(this.#servers.map((server) => new Promise((resolve) => server.close(resolve))))
       for (const connection of this.#connections) connection.end()
       return withTimeout(closed, endMsMax, () => this.drop())
     })

@@ -36,7 +36,7 @@ export interface CacheStats {
 
 export interface CacheMetrics {
   /** Copies the cache's statistics into the metrics. If `stats` is undefined, the cache's gauges are omitted from the scrape. */
-  update(stats: CacheStats | undefined): void
+  update(stats: CacheStats | undefined, isTotal?: boolean): void
   close(): void
 }
 
@@ -107,7 +107,7 @@ export function listenToCache(registry: Registry, app: string, durations: readon
   const loads = counters('headrace_cache_loads_total', 'Finished loads: the reads that the cache passed on to the databases.', ['ok'])
   const time = new Histograms(registry, 'headrace_cache_load_duration_seconds', 'Duration of a load.', ['ok'], durations)
   return {
-    update(stats) {
+    update(stats, isTotal = false) {
       for (const [metric, read] of gauges) {
         if (stats === undefined) metric.remove()
         else metric.set(read(stats))
@@ -117,7 +117,8 @@ export function listenToCache(registry: Registry, app: string, durations: readon
         const value = read(stats)
         const before = previous[index] ?? 0
         // If a counter is smaller than at the previous scrape, the cache was recreated and has started counting from 0.
-        metric.add(value >= before ? value - before : value, ...(label === null ? [] : [label]))
+        // A total of several caches is also smaller after a partition has left the node, and the remaining count is not new.
+        metric.add(value >= before ? value - before : isTotal ? 0 : value, ...(label === null ? [] : [label]))
         previous[index] = value
       }
     },

@@ -7,6 +7,7 @@
  */
 import { Gauge, type Registry } from 'prom-client'
 import { type LimitMetrics, storageFaults, type HealthMetrics } from '../link/health-contract.ts'
+import type { PartitionView } from '../link/partition-contract.ts'
 import { listen } from '../std/diagnostics.ts'
 import { escapeForDisplay } from '../std/text/escape.ts'
 
@@ -33,8 +34,18 @@ export const commitAgeGauge = {
 
 type Series = readonly [value: number, labels?: Readonly<Record<string, string>>]
 
-/** Registers the health gauges. Pass null to `update` while the app is not running, to omit all of these gauges from the scrape. */
-export function createHealthGauges(registry: Registry, app: string): { update(health: HealthMetrics | null): void; close(): void } {
+/** The label of a series that belongs to one partition of the app. The label `partition` is that of a topic. */
+export const partitionLabel = 'app_partition'
+
+/**
+ * Registers the health gauges. Pass null to `update` while the app is not running, to omit all of these gauges from the
+ * scrape. `eventRegistry` gets the one gauge that is computed from the events of this process.
+ */
+export function createHealthGauges(
+  registry: Registry,
+  app: string,
+  eventRegistry = registry,
+): { update(health: HealthMetrics | null): void; close(): void } {
   const commits = { ms: [] as number[], at: 0 }
   const close = listen('headrace:batch', (event) => {
     if (event.app !== app) return
@@ -46,10 +57,10 @@ export function createHealthGauges(registry: Registry, app: string): { update(he
 
   const updaters: ((health: HealthMetrics | null) => void)[] = []
   const gauge = (
-    config: { name: string; help: string; labelNames?: string[] },
+    config: { name: string; help: string; labelNames?: string[]; registers?: Registry[] },
     read: (health: HealthMetrics) => readonly Series[],
   ): void => {
-    const metric = new Gauge({ ...config, registers: [registry] })
+    const metric = new Gauge({ registers: [registry], ...config })
     updaters.push((health) => {
       metric.reset()
       // After `reset`, a gauge without labels would still be exported with the value 0.
@@ -100,8 +111,13 @@ export function createHealthGauges(registry: Registry, app: string): { update(he
     ({ owner }) => singleSeries(owner?.batchMs, 1_000),
   )
   gauge(commitAgeGauge, ({ owner }) => singleSeries(owner?.commitMs, 1_000))
-  gauge({ name: 'headrace_recent_commit_seconds', help: 'Duration of the fastest of the last three commits; 0 while idle.' }, ({ owner }) =>
-    singleSeries(owner && recentCommitMs(), 1_000),
+  gauge(
+    {
+      name: 'headrace_recent_commit_seconds',
+      help: 'Duration of the fastest of the last three commits; 0 while idle.',
+      registers: [eventRegistry],
+    },
+    ({ owner }) => singleSeries(owner && recentCommitMs(), 1_000),
   )
   gauge(
     {
@@ -185,6 +201,31 @@ export function createHealthGauges(registry: Registry, app: string): { update(he
     'headrace_limit_near',
     '1 while the owner warns about the limit, because of its current usage or its forecast.',
     ({ isNear }) => Number(isNear),
+  )
+  // Only the owner's node reports the load of a partition, so that the series of all nodes add up.
+  const partitionGauge = (name: string, help: string, read: (view: PartitionView, isOwn: boolean) => number | null): void =>
+    gauge({ name, help, labelNames: [partitionLabel] }, ({ partitions = [], shared }) =>
+      partitions.flatMap((view): Series[] => {
+        const value = read(view, view.owner !== null && (shared === null || view.owner === shared.name))
+        return value === null ? [] : [[value, { [partitionLabel]: String(view.partition) }]]
+      }),
+    )
+  partitionGauge('headrace_partition_ready', '1 while this node can have commands applied in the partition.', ({ state }) =>
+    Number(state === 'ready'),
+  )
+  partitionGauge('headrace_partition_owner', '1 on the node that owns the partition.', (_, isOwn) => Number(isOwn))
+  partitionGauge('headrace_partition_backlog_commands', 'Accepted commands of the partition that have no outcome.', ({ backlog }, isOwn) =>
+    isOwn ? backlog : null,
+  )
+  partitionGauge(
+    'headrace_partition_commands_per_second',
+    'Commands per second that the partition recently finished.',
+    ({ perSecond }, isOwn) => (isOwn ? perSecond : null),
+  )
+  partitionGauge(
+    'headrace_partition_skew_ratio',
+    "The partition's rate divided by the mean of all partitions; absent while idle.",
+    ({ skew }, isOwn) => (isOwn ? skew : null),
   )
   return {
     update: (health) => {

@@ -19,7 +19,7 @@ import { listenToQueues } from './queue-metrics.ts'
 import { listenToSagas } from './saga-metrics.ts'
 import { Counters, Histograms } from './counters-and-histograms.ts'
 import { listenToTransactions } from './transaction-metrics.ts'
-import { createHealthGauges } from './health-metrics.ts'
+import { createHealthGauges, partitionLabel } from './health-metrics.ts'
 
 export interface MetricsSource {
   readonly name: string
@@ -46,12 +46,18 @@ export interface Metrics {
 const durations = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60]
 const sizes = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096]
 
-export function createMetrics(source: MetricsSource): Metrics {
+/**
+ * `partition` is given in the process of a partition. Its series then get that label, because a counter that is summed
+ * over several processes would fall when one of them exits. The node's agent reports the state of the whole node.
+ */
+export function createMetrics(source: MetricsSource, partition?: number): Metrics {
   const registry = new Registry()
-  addProcessMetrics(registry)
+  const stateRegistry = partition === undefined ? registry : new Registry()
+  if (partition !== undefined) registry.setDefaultLabels({ [partitionLabel]: String(partition) })
+  addProcessMetrics(registry, { samplesLag: partition === undefined })
   addUtilizationMetrics(registry, 'owner')
   const cache = listenToCache(registry, source.name, durations)
-  const healthGauges = createHealthGauges(registry, source.name)
+  const healthGauges = createHealthGauges(stateRegistry, source.name, registry)
   const queues = listenToQueues(registry, durations)
   const closers = [
     healthGauges.close,
@@ -62,9 +68,9 @@ export function createMetrics(source: MetricsSource): Metrics {
     ...listenToSagas(registry, durations),
     cache.close,
   ]
-  const updateStateGauges = stateGauges(registry)
-  addOldMetrics(registry)
-  new Gauge({ name: 'headrace_batch_commands_max', help: 'Maximum number of commands in one batch.', registers: [registry] }).set(
+  const updateStateGauges = stateGauges(stateRegistry)
+  addOldMetrics(stateRegistry)
+  new Gauge({ name: 'headrace_batch_commands_max', help: 'Maximum number of commands in one batch.', registers: [stateRegistry] }).set(
     source.options.batchCommandsMax,
   )
   // This gauge lets a consumer of the metrics detect that the node's counters have been reset.
@@ -78,7 +84,8 @@ export function createMetrics(source: MetricsSource): Metrics {
         const [status, health] = await Promise.all([Promise.resolve(pendingStatus), Promise.resolve(pendingHealth)])
         updateStateGauges(status)
         healthGauges.update(health ?? null)
-        cache.update((status.cache ?? undefined) as CacheStats | undefined)
+        const stats = partition === undefined ? (status.cache ?? undefined) : undefined
+        cache.update(stats as CacheStats | undefined, health?.partitions !== undefined)
         return JSON.stringify(await registry.getMetricsAsJSON())
       }),
     close: () => {

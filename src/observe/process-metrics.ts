@@ -5,12 +5,15 @@ import { addUtilizationMetrics } from './utilization.ts'
 /** Created only once per process, because the monitors that prom-client starts for its default metrics cannot be stopped. */
 let processRegistry: Registry | undefined
 
-export function addProcessMetrics(registry: Registry): void {
+/** Without `samplesLag`, the metrics lack the distribution of the event loop's lag. Sampling it wakes a process 100 times a second. */
+export function addProcessMetrics(registry: Registry, { samplesLag = true } = {}): void {
   if (processRegistry === undefined) {
     processRegistry = new Registry()
-    collectDefaultMetrics({ register: processRegistry })
+    collectDefaultMetrics({ register: processRegistry, ...(!samplesLag && { eventLoopMonitoringPrecision: 3_600_000 }) })
   }
-  for (const { name } of processRegistry.getMetricsAsArray()) registry.registerMetric(processRegistry.getSingleMetric(name) as Metric)
+  for (const { name } of processRegistry.getMetricsAsArray())
+    if (samplesLag || !/^nodejs_eventloop_lag_.+_seconds$/.test(name))
+      registry.registerMetric(processRegistry.getSingleMetric(name) as Metric)
 }
 
 /**

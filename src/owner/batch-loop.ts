@@ -16,6 +16,7 @@
 import type { Definition } from '../app/definition.ts'
 import type { Home } from '../home/contract.ts'
 import type { BatchObserver } from '../link/contract.ts'
+import { pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -54,6 +55,9 @@ import { nextAppend, type Backlog } from './backlog/backlog.ts'
  * The next owner inherits the batch.
  */
 const handoverWaitMsMax = 1_000
+/** A hold ends after this long unless it is repeated, so that it cannot hide an outage of home. In milliseconds. */
+const holdMs = 2_000
+const holdPollMs = 20
 
 export interface LoopDependencies {
   readonly definition: Definition
@@ -83,6 +87,8 @@ export class Loop {
    */
   readonly #lifetime = new Lifetime()
   readonly #heartbeats: BatchHeartbeat
+  /** The time until which no iteration begins, on the monotonic clock. Null if the loop is not held. */
+  #heldUntil: number | null = null
 
   constructor(dependencies: LoopDependencies) {
     this.#dependencies = dependencies
@@ -92,6 +98,7 @@ export class Loop {
       definition,
       limits: definition.options,
       commands: definition.commands,
+      partition: definition.partition,
       followUps: dependencies.followUps,
       topics: new Set(Object.keys(definition.events?.topics ?? {})),
       home,
@@ -140,6 +147,14 @@ export class Loop {
     }
   }
 
+  hold(isHeld: boolean): void {
+    this.#heldUntil = isHeld ? performance.now() + holdMs : null
+  }
+
+  get #isHeld(): boolean {
+    return this.#heldUntil !== null && performance.now() < this.#heldUntil && !this.#lifetime.isClosed
+  }
+
   async #run(): Promise<void> {
     const { backlog, writeHealth, queues, followUps, fail } = this.#dependencies
     const running = new Lifetime()
@@ -149,6 +164,7 @@ export class Loop {
         if (!followUps.hasWork() && queues.log?.needsCommit !== true) await backlog.waitForWork()
         // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
         await new Promise(setImmediate)
+        while (this.#isHeld) await pause(holdPollMs, this.#lifetime.signal)
         this.#shedLoad()
         if (followUps.hasWork()) await this.#withFollowUps('read', () => followUps.admit())
         await this.#persistCommands()

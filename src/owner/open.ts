@@ -30,6 +30,8 @@ export interface OpenOwnerOptions
   readonly stopping?: AbortSignal | undefined
   /** True if there are other nodes, which may have sent commands to a previous owner. */
   readonly hasOtherNodes: boolean
+  /** Present for a partition. It reaches all partitions of the app, for the queries of `perform` and for follow-ups. */
+  readonly allPartitions?: Required<Pick<FollowUpDependencies, 'ask' | 'deliver'>> | undefined
 }
 
 /** Builds the options with which home is opened for an app. */
@@ -49,6 +51,7 @@ export function homeOptions({
     dataDir,
     databases,
     home,
+    partition: definition.partition,
     stopping,
     isRestart: previousOwner !== null,
     queue: { name: from, leave: leaveQueue },
@@ -85,10 +88,11 @@ export async function openOwner({
   stopping,
   previousOwner,
   hasOtherNodes,
+  allPartitions,
   ...dependencies
 }: OpenOwnerOptions): Promise<Owner> {
   const { definition, dataDir } = dependencies
-  const { options: limits, commands } = definition
+  const { options: limits, commands, partition } = definition
   const home = await openHome(homeOptions({ definition, dataDir, leaveQueue, stopping, previousOwner }))
   try {
     // Read these first. A batch that becomes visible later may do so after the cache has received its invalidations.
@@ -98,8 +102,14 @@ export async function openOwner({
     const counts = await home.counts()
     const blocked = await home.blockedKeys()
     const isFirst = previousOwner === null && !hasOtherNodes
-    const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, counts, blocked, tookOver: !isFirst })
-    const followUps = await FollowUps.open({ ...dependencies, home, backlog, ask: (message) => queries.run(message, undefined) })
+    const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, partition, counts, blocked, tookOver: !isFirst })
+    const followUps = await FollowUps.open({
+      ...dependencies,
+      home,
+      backlog,
+      ask: (message) => queries.run(message, undefined),
+      ...allPartitions,
+    })
     for (const batch of inherited) await withholdInherited(batch, { home, queries, callers: backlog.callers, performs: followUps.performs })
     const queues = await openQueues(
       { definition, backlog, home, checkOwnership: dependencies.checkOwnership, watch: dependencies.watch?.queue },

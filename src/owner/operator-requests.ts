@@ -29,7 +29,17 @@ export const noServices: Services = {
   nodes: async () => [],
   drain: async () => {},
   reached: async () => {},
+  partitions: async () => throwNoPartitions(),
+  routes: async () => throwNoPartitions(),
+  partitionStatus: async () => throwNoPartitions(),
 }
+
+function throwNoPartitions(): never {
+  throw new HeadraceError('route-unknown', 'The app has no partitions.')
+}
+
+export const unknownEventError = (position: number): HeadraceError =>
+  new HeadraceError('dead-letter-unknown', `There is no dead event at position ${position}. List them: headrace dlq ls --events.`)
 
 interface OperationsDependencies {
   readonly home: Home
@@ -57,9 +67,6 @@ export function ownerOperations({
   const throwUnknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }
-  const throwUnknownEvent = (position: number): never => {
-    throw new HeadraceError('dead-letter-unknown', `There is no dead event at position ${position}. List them: headrace dlq ls --events.`)
-  }
   return {
     deadLetters: (options) => home.deadLetters(options),
     deadLetter: async (position) => (await home.deadLetter(position)) ?? throwUnknown(position),
@@ -83,6 +90,7 @@ export function ownerOperations({
     followUp: (ref) => inspection.show(ref),
     cancelFollowUp: (ref) => inspection.cancel(ref),
     allowPerform: () => inspection.allowPerform(),
+    deliver: async (page) => (followUps.crossPartition ?? throwNoPartitions()).receive(page),
     agenda: (filter) => inspection.agenda(filter),
     latestCommands: (filter) => history.latest(filter),
     commandStory: (ref) => history.story(ref),
@@ -90,10 +98,10 @@ export function ownerOperations({
     troubles: singleFlight(() => healthChecks.findings()),
     deadEvents: (options) => home.deadEvents(options),
     redriveEvent: async (position) => {
-      if (!(await relay.redrive(position))) throwUnknownEvent(position)
+      if (!(await relay.redrive(position))) throw unknownEventError(position)
     },
     dropEvent: async (position) => {
-      if (!(await home.dropEvent(position))) throwUnknownEvent(position)
+      if (!(await home.dropEvent(position))) throw unknownEventError(position)
       backlog.admission.deadEvents -= 1
     },
   }

@@ -1,5 +1,6 @@
 /** Builds outcome documents. An outcome document is stored in home, and is returned to callers byte for byte. */
 import type { Decision } from '../app/command.ts'
+import { byTenant, routingPrefixOf } from '../app/routing.ts'
 import type { Entry, OutcomeStatus, StoredOutcome } from '../home/contract.ts'
 import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -22,9 +23,13 @@ export function callerId(scoped: string): string {
 /**
  * Returns the prefix for the ids of a command's events and follow-ups. It leaves out the number in the scope of a
  * follow-up's id, because a flow that runs again after a failover has lost its commits gets other numbers.
+ *
+ * If a field selects the command's partition, callers may use one id in several partitions. The prefix then also
+ * depends on the routing value, with which the key begins.
  */
-export function derivedIdPrefix({ id, command, tenant, followUp }: Entry): string {
-  return digestOf(followUp === undefined ? id : scopedId(command, `${tenant} `, callerId(id)))
+export function derivedIdPrefix({ id, key, command, tenant, followUp }: Entry, partitionBy = byTenant): string {
+  if (followUp !== undefined) return digestOf(scopedId(command, `${tenant} `, callerId(id)))
+  return digestOf(partitionBy === byTenant ? id : `${id} ${routingPrefixOf(key)}`)
 }
 
 export function idReusedError({ id }: Pick<Entry, 'id'>): HeadraceError {

@@ -11,7 +11,9 @@
 import { publicNamesOf } from '../app/command.ts'
 import type { Definition } from '../app/definition.ts'
 import { identityRule } from '../app/identify-caller.ts'
+import { partitionOfValue } from '../app/routing.ts'
 import { type Home, type HomeCounts, noCounts } from '../home/contract.ts'
+import type { PartitionStatus } from '../home/partition-contract.ts'
 import type {
   AppDescription,
   BatchObserver,
@@ -118,6 +120,7 @@ export class Owner implements Link {
   readonly #home: Home
   readonly #backlog: Backlog
   readonly #loop: Loop
+  readonly #recorder: HistoryRecorder
   readonly #writeHealth: WriteHealth
   readonly #exhaustedLimits: ExhaustedLimits
   readonly #capacityMonitor: CapacityMonitor
@@ -152,6 +155,7 @@ export class Owner implements Link {
     this.stalls = new Stalls(definition.options.retryMaxMs)
     const costHistory = new CostHistory(definition.name)
     const recorder = new HistoryRecorder(dependencies.now)
+    this.#recorder = recorder
     followUps.performs.onCallEnded = (call) => recorder.recordPerform(call)
     this.#loop = new Loop({
       ...dependencies,
@@ -216,6 +220,7 @@ export class Owner implements Link {
       ...services,
       vitals: async () => this.healthMetrics,
       status: () => this.status(),
+      partitionStatus: async () => this.partitionStatus,
       readiness: async () => this.readiness,
       ...ownerOperations({
         home,
@@ -285,6 +290,10 @@ export class Owner implements Link {
   }
 
   #admit(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
+    const { partition } = this.#dependencies.definition
+    // An edge that does not know a new command yet sends it to any partition.
+    if (partition !== undefined && partitionOfValue(checked.routingValue ?? '', partition.count) !== partition.index)
+      throw new HeadraceError('not-ready', `The node does not know the partitions of command '${message.command}' yet. Retry the request.`)
     const names = { tenant: message.tenant, key: checked.key }
     const isBacklog = message.again && this.#firstResends.delete(caller)
     if (isBacklog) this.#rateLimiter.checkBacklog(message.command, names)
@@ -335,6 +344,13 @@ export class Owner implements Link {
   /** The names of the databases other than home that have been unavailable for a sustained period. */
   get unavailableDatabases(): string[] {
     return this.#writeHealth.unavailableServers.map(({ name }) => name)
+  }
+
+  /** The status of this owner's partition, if home is a file. On a shared home, the node adds what it knows. */
+  get partitionStatus(): PartitionStatus {
+    const { ready, inHome } = this.#backlog.admission
+    const problem = this.readiness.reason
+    return { isOwner: true, isHealthy: true, epoch: 0, problem, backlog: ready + inHome, perSecond: this.#recorder.samples.recentRate }
   }
 
   get readiness(): Readiness {
@@ -465,6 +481,11 @@ export class Owner implements Link {
       // An error during a stop is not a failure of the app, because the stop may have closed home while the task was running.
       if (!isOutage(error) && (isFatal(error) || !this.#lifetime.isClosed)) this.#fail(headraceErrorOf(error, 'internal'))
     }
+  }
+
+  /** Holds back the next batches for a moment, or ends that hold. Callers wait meanwhile, and events are still published. */
+  hold(isHeld: boolean): void {
+    this.#loop.hold(isHeld)
   }
 
   /** Puts this owner into the 'failed' state. Called when the node learns that this owner must not continue. */

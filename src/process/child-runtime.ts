@@ -16,6 +16,8 @@ export interface ParentChannel {
   reportFailure(error: unknown): void
   /** Forwards the app's log events to the node's log. If `commands` is true, also logs a line for each command. */
   forwardLogs(app: string, commands?: boolean): void
+  /** Writes to the node's log. */
+  readonly log: Logger
 }
 
 /**
@@ -51,6 +53,7 @@ export function runAsChild<Config extends object>(start: (config: Config, parent
   const parent: ParentChannel = {
     reportLoaded: (roles) => sendToParent({ kind: 'loaded', roles }),
     reportFailure,
+    log: parentLog(sendToParent, 'info'),
     forwardLogs: (app, commands) => void logEvents(app, parentLog(sendToParent, commands === true ? 'debug' : 'info')),
   }
   let started: Promise<RunningChild> | undefined

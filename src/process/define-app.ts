@@ -9,6 +9,7 @@ import { type Definition, commandSourceOf } from '../app/definition.ts'
 import { serializeCaller, identifyCaller, type IdentifyOptions, identityRule } from '../app/identify-caller.ts'
 import { serializeInput } from '../app/input-json.ts'
 import type { Query } from '../app/query.ts'
+import { routingValueIn } from '../app/routing.ts'
 import type { AppStatus, Gateway, Receipt } from '../deprecated/app/contract.ts'
 import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/process/app.ts'
 import { noCounts, type Readers } from '../home/contract.ts'
@@ -20,7 +21,9 @@ import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/abortable-wait.ts'
 import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
-import { openApp, type OpenAppOptions, type RunningApp } from '../cluster/open-app.ts'
+import type { OpenAppOptions, RunningApp } from '../cluster/open-app.ts'
+import { openNode } from '../partitions/open-node.ts'
+import { locationOf } from '../partitions/partition-definition.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { warnDeprecated } from '../std/options/deprecation.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -28,13 +31,17 @@ import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { isBundled, version } from './package-info.ts'
+import { startInProcess } from './partitions-in-process.ts'
 
 /** How long to wait for the query connections to close, in milliseconds. A database server may be unresponsive. */
 const readersCloseMsMax = 500
 
+type ReadersByPartition = ReadonlyMap<number | undefined, Readers>
+
 interface Running {
   readonly owner: RunningApp
-  readonly readers: Readers
+  /** The connections for queries, by partition if each partition has its own database. */
+  readonly readers: ReadersByPartition
 }
 
 /** The dependencies that a test of an app can replace. */
@@ -136,9 +143,10 @@ export class HeadraceApp implements App {
     const { databases, options } = definition
     this.#dataDir = dataDir
     keepDataPrivate({ ...definition, dataDir }, dataDirOption === undefined && options.isDataDirDefault)
-    let readers: Readers | null = null
+    const readers = new Map<number | undefined, Readers>()
     try {
-      const owner = await openApp({
+      const owner = await openNode({
+        startPartition: startInProcess,
         definition,
         dataDir,
         ...this.#dependencies,
@@ -150,12 +158,14 @@ export class HeadraceApp implements App {
         services: {},
         watch: null,
         identify: (headers, request) => identifyCaller(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers, request),
-        openLoader: async () => {
-          readers = await openReaders({ dataDir, databases, statementTimeoutMs: options.statementTimeoutMs })
-          return createQueryLoader(definition, readers)
+        openLoader: async (partition) => {
+          const location = { ...locationOf({ dataDir, databases }, partition), statementTimeoutMs: options.statementTimeoutMs }
+          const opened = readers.get(partition) ?? (await openReaders(location))
+          readers.set(partition, opened)
+          return createQueryLoader(definition, opened)
         },
       })
-      return { owner, readers: readers as unknown as Readers }
+      return { owner, readers }
     } catch (error) {
       // Ignore errors from the cleanup, so that they don't hide the reason why the app failed to start.
       await closeReaders(readers).catch(() => undefined)
@@ -173,7 +183,7 @@ export class HeadraceApp implements App {
     try {
       await running?.owner.stop()
     } finally {
-      await closeReaders(running?.readers ?? null)
+      await closeReaders(running?.readers ?? new Map())
     }
   }
 
@@ -210,7 +220,9 @@ export class HeadraceApp implements App {
     checkCall('enqueue()', 'command', command, options)
     const message = this.#message(command.name, input, options)
     const known = await this.#send(message, true, options.signal)
-    const address = { command: message.command, tenant: message.tenant, id: message.id }
+    const partitionBy = this.definition.commands.get(message.command)?.options.partitionBy
+    const routingValue = partitionBy === undefined ? undefined : (routingValueIn(partitionBy, message) ?? undefined)
+    const address = { command: message.command, tenant: message.tenant, id: message.id, routingValue }
     const settled = async (signal = new AbortController().signal): Promise<Settled> => known ?? this.link.awaitOutcome(address, signal)
     const enqueued: Enqueued<Result, Code> = {
       id: message.id,
@@ -293,8 +305,8 @@ function checkCall(method: string, kind: 'command' | 'query', called: { readonly
   checkNames(method, options, callNames[kind])
 }
 
-async function closeReaders(readers: Readers | null): Promise<void> {
-  if (readers !== null) await withTimeout(readers.close(), readersCloseMsMax)
+async function closeReaders(readers: ReadersByPartition): Promise<void> {
+  await withTimeout(Promise.all([...readers.values()].map((each) => each.close())), readersCloseMsMax)
 }
 
 function senderOf({ tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): Sender {

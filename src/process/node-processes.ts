@@ -4,6 +4,8 @@
  *   edge (this process) ──link──> owner ──link──> reader, if the app has queries
  *                                   └─────link──> authenticator, if the app has `identify`
  *
+ * If the app has partitions, the agent takes the place of the owner, and starts the owners (`partition-processes.ts`).
+ *
  * Only the child processes load the app's code. If a child hangs or exits, it is restarted, and callers notice only a
  * short delay.
  */
@@ -11,17 +13,17 @@ import { rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { limitTable } from '../app/options.ts'
 import type { ServedApp } from '../edge/contract.ts'
-import { LinkClient } from '../link/client.ts'
 import { unavailableMsMax, type NodeAddress } from '../link/contract.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
 import { type Logger, logsEachCommand } from '../observe/log.ts'
+import { EdgeLink } from '../partitions/edge-link.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { ChildSupervisor, type ExitInfo, forkBundled } from './child-supervisor.ts'
 import type { LaunchConfig } from './launch-config.ts'
-import type { OwnerConfig } from './owner-main.ts'
+import type { OwnerConfig } from './owner-config.ts'
 import { previousOwnerOf } from './owner-heartbeats.ts'
 import { makePaths, type NodePaths, type ReaderRole } from './paths.ts'
 import type { ReaderConfig } from './reader-main.ts'
@@ -43,13 +45,13 @@ export interface NodeOptions extends LaunchConfig {
 }
 
 /** Creates the link from an edge to the owner process of the same node. */
-export function linkTo({ owner }: Pick<NodePaths, 'owner'>): LinkClient {
-  return new LinkClient({ connect: () => connect(owner), unavailableMsMax, waitingMax, waitingUnitsMax })
+export function linkTo({ owner }: Pick<NodePaths, 'owner'>): EdgeLink {
+  return new EdgeLink({ connect: () => connect(owner), unavailableMsMax, waitingMax, waitingUnitsMax })
 }
 
 export class NodeProcesses implements ServedApp {
   readonly apart = true
-  readonly link: LinkClient
+  readonly link: EdgeLink
   readonly paths: NodePaths = makePaths()
   /** Resolves with the error if the node fails permanently. */
   readonly failure: Promise<HeadraceError>
@@ -168,6 +170,7 @@ export class NodeProcesses implements ServedApp {
   }
 
   async #stop(): Promise<void> {
+    await this.link.finishCommands(this.limits.stopTimeoutMs / 2)
     await this.#owner.stop(this.limits.stopTimeoutMs + stopSlackMs, this.#hasFailed)
     await Promise.all(this.#readers.map((reader) => reader.stop(readerStopMsMax)))
     this.link.close()

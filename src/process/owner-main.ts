@@ -1,14 +1,17 @@
-/** The entry point of the owner process. It loads the app, opens home, and serves the link until the parent process stops it. */
+/**
+ * The entry point of the owner process. It loads the app, opens home, and serves the link until the parent process stops
+ * it. If the app has partitions, the node's agent and the process of each partition also run this program.
+ */
 import { rmSync } from 'node:fs'
 import { describeApp } from '../app/openapi/document.ts'
 import type { OpenHome } from '../home/contract.ts'
-import type { NodeIdentity } from '../home/cluster-contract.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
-import type { NodeAddress, PreviousOwner } from '../link/contract.ts'
 import { joinMetrics, LinkServer } from '../link/server.ts'
 import { createMetrics } from '../observe/metrics.ts'
-import { openApp, type RunningApp } from '../cluster/open-app.ts'
+import type { OpenAppOptions, RunningApp } from '../cluster/open-app.ts'
 import { attributeRejection } from '../owner/batch/unhandled-rejections.ts'
+import { openNode } from '../partitions/open-node.ts'
+import { openPartition } from '../partitions/open-partition.ts'
 import { warnDeprecated } from '../std/options/deprecation.ts'
 import { detach } from '../std/async/detach.ts'
 import { listen } from '../std/diagnostics.ts'
@@ -17,32 +20,25 @@ import { retry } from '../std/async/retry.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { suppressPermissionWarnings } from '../std/os/permission-warnings.ts'
 import { LastBatchFile } from './last-batch-file.ts'
-import { type LaunchConfig, loadConfiguredApp } from './launch-config.ts'
+import { loadConfiguredApp } from './launch-config.ts'
 import { runAsChild, handleUnhandledRejections } from './child-runtime.ts'
-import { OwnerActivity, type PreviousMessageRefs, previousOwnerMessages } from './owner-heartbeats.ts'
+import type { OwnerConfig } from './owner-config.ts'
+import { OwnerActivity, previousOwnerMessages } from './owner-heartbeats.ts'
 import { version } from './package-info.ts'
-import type { NodePaths, ReaderRole } from './paths.ts'
+import { linkToAgent, startProcess } from './partition-processes.ts'
+import type { ReaderRole } from './paths.ts'
 import { Performers } from './performers.ts'
 import { ReaderLink } from './reader-link.ts'
-
-export interface OwnerConfig extends LaunchConfig {
-  readonly paths: NodePaths
-  readonly nodeIdentity: NodeIdentity
-  /** The address on which the node listens, or null if the address is not known yet. */
-  readonly address: NodeAddress | null
-  /** True if a line is logged for each command. */
-  readonly logCommands: boolean
-  readonly previousOwner: (PreviousOwner & { readonly sent: PreviousMessageRefs }) | null
-}
 
 /** The interval between the heartbeats that show that the event loop is running, in milliseconds. */
 const tickEveryMs = 1_000
 
-runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLogs }) => {
-  const { paths, previousOwner, nodeIdentity, address, logCommands } = config
-  if (previousOwner !== null) suppressPermissionWarnings()
+runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLogs, log }) => {
+  const { paths, previousOwner, nodeIdentity, address, logCommands, launch } = config
+  const isFirst = previousOwner === null && launch === undefined
+  if (!isFirst) suppressPermissionWarnings()
   const { definition, dataDir, leaveQueue } = await loadConfiguredApp(config)
-  if (previousOwner === null) definition.deprecations.forEach(warnDeprecated)
+  if (isFirst) definition.deprecations.forEach(warnDeprecated)
   keepDataPrivate({ ...definition, dataDir }, config.dataDir === undefined && definition.options.isDataDirDefault)
   const roles: ReaderRole[] = []
   if (definition.queries.size > 0) roles.push('reader')
@@ -51,7 +47,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   forwardLogs(definition.name, logCommands)
   // Install the rejection handler before opening the app, because commands that were waiting in home may be applied immediately.
   handleUnhandledRejections(definition.name, attributeRejection)
-  const metrics = createMetrics(definition)
+  const metrics = createMetrics(definition, launch?.partition.index)
   const readers = {
     reader: new ReaderLink(paths.readers.reader.socket),
     authenticator: new ReaderLink(paths.readers.authenticator.socket),
@@ -59,8 +55,9 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   const watch = new OwnerActivity(paths, definition, previousOwner?.sent)
   const links = { watch, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
   const ownMetrics = async (): Promise<string> => metrics.collectJson(owner.status(), owner.operations.vitals?.())
+  const performers = new Performers(definition, { file: config.file, dataDir, limits: config.limits ?? {} })
   let hasFailed = false
-  const owner: RunningApp = await openApp({
+  const options: OpenAppOptions = {
     definition,
     dataDir,
     leaveQueue,
@@ -71,15 +68,25 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     links,
     previousOwner,
     watch,
-    performRunner: new Performers(definition, { file: config.file, dataDir, limits: config.limits ?? {} }).run,
-    openLoader: async () => readers.reader,
+    performRunner: performers.run,
+    openLoader: async (partition) =>
+      partition === undefined
+        ? readers.reader
+        : { load: (message, timeoutMs) => readers.reader.load({ ...message, partition }, timeoutMs) },
     identify: (headers) => readers.authenticator.identify(headers, definition.options.queryTimeoutMs),
     services: {
       metrics: async () => joinMetrics(await Promise.all([ownMetrics(), ...roles.map((role) => readers[role].metrics())])),
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),
     },
-  })
-  rmSync(paths.owner, { force: true })
+  }
+  for (const socket of [paths.owner, paths.partition]) rmSync(socket, { force: true })
+  // After `headrace partitions set`, the restarted process finds the partitions and becomes the node's agent.
+  const onLayoutChange = (): void => process.exit(0)
+  const owner: RunningApp =
+    launch === undefined
+      ? await openNode({ ...options, onLayoutChange, startPartition: (each) => startProcess(each, config, log) })
+      : await openPartition({ ...options, allPartitions: linkToAgent(launch.agent, ownMetrics) }, launch, paths.partition)
+  if (launch !== undefined || (await owner.describe()).layout === undefined) performers.warmUp()
   if (address !== null) await owner.operations.reached(...address)
   watch.tick()
   const server = await LinkServer.open(owner, { at: { path: paths.owner }, ...links })

@@ -18,6 +18,8 @@ export interface NodePaths {
   readonly folder: string
   /** The socket (a named pipe on Windows) on which edges connect to the owner. */
   readonly owner: string
+  /** The socket on which edges connect to the owner of a partition. Each partition's process has its own folder. */
+  readonly partition: string
   /**
    * For the reader and for the authenticator: the socket on which the owner connects to that process, and the heartbeat
    * file of that process.
@@ -30,13 +32,14 @@ export interface NodePaths {
   readonly lastBatch: string
 }
 
-export function makePaths(): NodePaths {
-  const folder = makeTemporaryFolder(join(memoryFolder(), 'headrace-'))
+export function makePaths(parent = memoryFolder()): NodePaths {
+  const folder = makeTemporaryFolder(join(parent, 'headrace-'))
   const socketPath = (name: string): string =>
     process.platform === 'win32' ? `\\\\.\\pipe\\${basename(folder)}-${name}` : join(folder, name)
   return {
     folder,
     owner: socketPath('owner'),
+    partition: socketPath('partition'),
     readers: {
       reader: { socket: socketPath('reader'), heartbeatFile: join(folder, 'queries') },
       authenticator: { socket: socketPath('auth'), heartbeatFile: join(folder, 'identities') },

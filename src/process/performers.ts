@@ -52,9 +52,12 @@ export class Performers {
   constructor(definition: Definition, config: LaunchConfig) {
     this.#definition = definition
     this.#config = config
-    // Start the shared process now, so that the first call does not wait for the app to load.
-    if ([...definition.commands.values()].some(({ perform }) => perform !== undefined)) this.#processOf(shared)
     process.once('exit', () => this.#endAll())
+  }
+
+  /** Starts the shared process, so that the first call does not wait for the app to load. */
+  warmUp(): void {
+    if ([...this.#definition.commands.values()].some(({ perform }) => perform !== undefined)) this.#processOf(shared)
   }
 
   readonly run: PerformRunner = async (call, host) => {

@@ -9,6 +9,7 @@ import { openReaders } from '../home/open-query-readers.ts'
 import type { Link } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { createQueryLoader } from '../owner/queries/query-executor.ts'
+import { locationOf } from '../partitions/partition-definition.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { phases, type HeartbeatWriter } from './heartbeat-file.ts'
 
@@ -38,13 +39,18 @@ export async function openReader({
   const { databases, options, queries } = definition
   // Open the databases on the first query. The owner creates the database files of a new app, and every query comes through the
   // owner, so the files exist by then.
-  let opening: Promise<Readers> | undefined
-  const open = (): Promise<Readers> => {
-    opening ??= openReaders({ dataDir, databases, statementTimeoutMs: options.statementTimeoutMs }).catch((error: unknown) => {
-      // Clear the failed attempt, so that the next query tries to open the databases again.
-      opening = undefined
-      throw error
-    })
+  const openings = new Map<number | undefined, Promise<Readers>>()
+  const open = (partition: number | undefined): Promise<Readers> => {
+    const opening =
+      openings.get(partition) ??
+      openReaders({ ...locationOf({ dataDir, databases }, partition), statementTimeoutMs: options.statementTimeoutMs }).catch(
+        (error: unknown) => {
+          // Clear the failed attempt, so that the next query tries to open the databases again.
+          openings.delete(partition)
+          throw error
+        },
+      )
+    openings.set(partition, opening)
     return opening
   }
   /** The timeout of each running request, in milliseconds. */
@@ -70,7 +76,7 @@ export async function openReader({
   }
   const ask: Link['ask'] = async (message) => {
     const timeoutMs = queries.get(message.query)?.definition.timeoutMs ?? options.queryTimeoutMs
-    return withHeartbeat(timeoutMs, async () => createQueryLoader(definition, await open()).load(message, timeoutMs))
+    return withHeartbeat(timeoutMs, async () => createQueryLoader(definition, await open(message.partition)).load(message, timeoutMs))
   }
   const identify: Link['identify'] = (headers) =>
     withHeartbeat(options.queryTimeoutMs, () => identifyCaller(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers))
@@ -92,7 +98,7 @@ export async function openReader({
     stop: () =>
       lifetime.close(async () => {
         await server.close()
-        await (await opening?.catch(() => undefined))?.close()
+        await Promise.all([...openings.values()].map(async (opening) => (await opening.catch(() => undefined))?.close()))
       }),
   }
 }

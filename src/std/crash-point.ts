@@ -110,7 +110,22 @@ export const performCrashPointNames = ['perform.before-call', 'perform.after-cal
 
 export type PerformCrashPointName = (typeof performCrashPointNames)[number]
 
+/** The crash points while follow-ups move to another partition: before a page is sent, after its commit there, and after the confirmation. */
+export const partitionCrashPointNames = ['partition.before-deliver', 'partition.after-receive', 'partition.after-deliver'] as const
+
+/** The crash points in `headrace partitions set`. */
+export const resizeCrashPointNames = [
+  'resize.after-schemas',
+  'resize.after-hold',
+  'resize.after-seal',
+  'resize.between-pages',
+  'resize.before-decision',
+  'resize.after-decision',
+] as const
+
 type AnyCrashPointName =
+  | (typeof resizeCrashPointNames)[number]
+  | (typeof partitionCrashPointNames)[number]
   | PerformCrashPointName
   | CrashPointName
   | TransactionCrashPointName

@@ -166,6 +166,8 @@ function testDefinitionOf(definition: Definition, { byName, folder }: TestDataba
     ...definition,
     home: definition.home ?? databases.find(({ engine }) => engine === 'sqlite')?.name ?? null,
     databases,
+    // One partition has all rows, so that the test can read them through one connection.
+    partitions: 1,
     // A node whose home is in PostgreSQL listens for other nodes. Test apps run in parallel, so they cannot share the app's port.
     options: { ...options, retryBaseMs: retryMs, retryMaxMs: retryMs, linkHost: '127.0.0.1', linkPort: 0 },
     queue: null,

@@ -93,6 +93,7 @@ const overTakeOver =
     seconds < 59 ? { a: owner('a', more(seconds)) } : { a: standby('a'), b: seconds < 74 ? standby('b') : owner('b', more(seconds - 60)) }
 const misses = { [upOf('c')]: 0 }
 const cDown = { rings: 'HeadraceNodeDown', labels: ',node_name="c"' }
+const partitionReady = 'headrace_partition_ready{app_partition="1"}'
 const unread = 'headrace_queue_unread_messages{topic="orders",group="mail"}'
 const mail = ',topic="orders",group="mail"'
 
@@ -129,6 +130,9 @@ const stories: readonly Story[] = [
     ...cDown,
     during: (seconds) => ({ a: owner('a', misses), c: standby('c', { headrace_home_silent_seconds: seconds }) }),
   },
+  { name: 'partition-moves', rings: null, during: (seconds) => all({ [partitionReady]: Number(seconds >= 15) }) },
+  { name: 'partition-unowned', rings: 'HeadracePartitionDown', labels: ',app_partition="1"', during: () => all({ [partitionReady]: 0 }) },
+  { name: 'shard-away', rings: 'HeadraceDatabaseAway', during: () => all({ [partitionReady]: 0 }, { [storageProblem('away')]: 1 }) },
   { name: 'all-dead', rings: 'HeadraceNoOwner', during: () => ({ a: null, b: null, c: null }) },
   { name: 'nobody-takes-over', rings: 'HeadraceNoOwner', during: () => all(edgeOnly, { headrace_owner: 0 }) },
   { name: 'frozen-owner-alone', rings: 'HeadraceNoOwner', isAlone: true, during: () => ({ a: edgeOnly }) },

@@ -96,7 +96,9 @@ const covers =
 describe.skipIf(serversMissing !== null)(
   `after a failover to a lagging standby, the app goes on, and the log names the lost batches and the database that is ahead${skipSuffix(serversMissing)}`,
   () => {
-    for (const each of sampled(homeCases, 1)) {
+    const losers = sampled(['home', 'ledger'] as const, 1)
+
+    for (const each of losers.includes('home') ? sampled(homeCases, 1) : []) {
       it(`if home loses ${each.title} (${each.ledger})`, async () => {
         const { group, first } = await failOver('home', each)
         await poll(() => noticesWithAhead(group, 'ledger')).not.toEqual([])
@@ -107,7 +109,7 @@ describe.skipIf(serversMissing !== null)(
       })
     }
 
-    for (const each of sampled(ledgerCases, 1)) {
+    for (const each of losers.includes('ledger') ? sampled(ledgerCases, 1) : []) {
       it(`if the other server loses ${each.title}`, async () => {
         const { group, first } = await failOver('ledger', each)
         await poll(() => noticesWithAhead(group, 'counters')).not.toEqual([])

@@ -265,7 +265,7 @@ export async function stopGroup(starting: Promise<Group> | undefined): Promise<v
   await (await starting?.catch(() => undefined))?.stop()
 }
 
-function signalIfRunning(pid: number, signal: NodeJS.Signals): void {
+export function signalIfRunning(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal)
   } catch (error) {

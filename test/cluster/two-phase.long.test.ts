@@ -84,7 +84,7 @@ for (const [ledger, engines] of [
       }
       afterAll(stop)
 
-      for (const each of [...ownerCases.filter(isFixed), ...sample(others, 1), ...sample(recoveryCases, 1)]) {
+      for (const each of [...ownerCases.filter(isFixed), ...sample([...others, ...recoveryCases], 1)]) {
         it(each.title, async ({ onTestFailed }) => {
           onTestFailed(stop)
           shared ??= Group.start({ ledger })

@@ -27,7 +27,7 @@ const workloads: Record<string, (random: Random, item: string, user: string) => 
   ],
   'examples/wallet': (random, _item, user) => [
     ['money.pay-in', { to: user, cents: random.between(1, 9) }, 'bank'],
-    ['money.send', { to: random.pick(users), cents: random.between(1, 60) }, user],
+    ['money.send', { to: random.pick([...users, 'nobody']), cents: random.between(1, 60) }, user],
   ],
   'examples/chat': (random, room, user) => [
     ['room.join', { room }, user],

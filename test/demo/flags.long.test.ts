@@ -14,6 +14,9 @@ it.each([
   ['--nodes 3 --databases postgres,sqlite', '--databases postgres,mariadb'],
   ['--nodes 3 --databases mariadb', '--databases postgres,mariadb'],
   ['--rolling-restart', '--nodes 3'],
+  ['--partitions 2 --databases sqlite', '--databases postgres'],
+  ['--partitions 2 --databases postgres,postgres', 'one URL'],
+  ['--partitions 2 --queue sqlite', 'Remove --queue'],
 ])('the flash sale refuses %s, and suggests %s', async (flags, remedy) => {
   const ended = await sell(...flags.split(' '))
   expect(ended.code).toBe(2)

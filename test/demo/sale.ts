@@ -13,6 +13,7 @@ export interface Sale {
   readonly oversold: number
   readonly halfWritten: number
   readonly kills: number
+  readonly partitions?: readonly { readonly orders: number }[]
   readonly throughput: number
   readonly throughputBetweenKills: number | null
   readonly p50Ms: number

@@ -17,6 +17,7 @@ interface Setup {
   readonly figures: Readonly<Record<string, number>>
   /** The name of a check that the demo's report must include. */
   readonly check?: string
+  readonly partitions?: number
 }
 
 const fixed: Setup = {
@@ -50,6 +51,16 @@ const rollingRestart = (databases: readonly ('postgres' | 'mariadb')[], balancer
   check: 'no request failed in a restart',
 })
 
+const inPartitions = (title: string, flags: string, figures: Setup['figures']): Setup => ({
+  title: `in four partitions that share the wallets, ${title}`,
+  flags: `--partitions 4 ${flags}`,
+  needs: ['postgres'],
+  figures,
+  partitions: 4,
+})
+
+const killedPartitions = inPartitions('while their nodes are killed', '--nodes 3 --kill 3', { nodes: 3, kills: 3, ownersKilled: 3 })
+
 const others: readonly Setup[] = [
   {
     title: 'through a queue in SQLite, while the node is killed',
@@ -73,17 +84,22 @@ const others: readonly Setup[] = [
     needs: ['postgres'],
     figures: { nodes: 3, kills: 3, ownersKilled: 2 },
   },
+  onThreeNodes('postgres,mariadb'),
   onThreeNodes('postgres,postgres'),
   onThreeNodes('mariadb,postgres'),
+  inPartitions('while the only node and PostgreSQL are killed', '--kill 1 --kill-databases 1', { kills: 1, databaseKills: 1 }),
+  inPartitions('while each node is restarted', '--nodes 3 --kill 0 --rolling-restart', { restarted: 3 }),
   rollingRestart(['postgres']),
   rollingRestart(['postgres'], 'haproxy'),
   rollingRestart(['postgres'], 'nginx'),
   rollingRestart(['postgres', 'mariadb'], 'haproxy'),
 ]
 
+const setups = [fixed, ...sampled([killedPartitions, ...others], 1)]
+
 // Use a long timeout, because a killed server restarts slowly on a busy machine.
 describe('the flash sale passes its consistency checks', { timeout: 300_000 }, () => {
-  for (const { title, flags, needs, figures, check } of [fixed, onThreeNodes('postgres,mariadb'), ...sampled(others, 1)]) {
+  for (const { title, flags, needs, figures, check, partitions } of setups) {
     const missing = needs.map(serverMissing).find((why) => why !== null) ?? null
     it.skipIf(missing !== null)(title + skipSuffix(missing), async () => {
       const ended = await sell('--orders', '1500', ...flags.split(' '))
@@ -93,6 +109,8 @@ describe('the flash sale passes its consistency checks', { timeout: 300_000 }, (
       if (check !== undefined) expect(sale.checks.map(({ name }) => name)).toContain(check)
       expect(sale).toMatchObject({ ok: true, ...figures })
       expect(sale.accepted).toBeGreaterThan(0)
+      expect(sale.partitions?.filter(({ orders }) => orders > 0).length).toBe(partitions)
+      expect(sale.partitions?.reduce((sum, { orders }) => sum + orders, 0) ?? sale.orders).toBe(sale.orders)
       expect(ended.code).toBe(0)
     })
   }

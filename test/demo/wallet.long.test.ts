@@ -3,6 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { partitionOfValue } from '../../src/app/routing.ts'
 import { headrace, type Node, post, startNode, temporaryFolder, wallet } from '../cli/headrace.ts'
 
 const folder = temporaryFolder()
@@ -33,13 +34,21 @@ it('lets each user spend only their own money', async () => {
   for (const [id, to] of ['ann', 'bob'].entries())
     expect(await post(node.url, 'money.pay-in', `in-${id}`, { to, cents: 500 }, as('bank'))).toMatchObject({ status: 200 })
   // All three requests use the same id. Ids are scoped to the caller, so only Ann's second request counts as a reused id.
-  const sent = await Promise.all([
-    post(node.url, 'money.send', '1', { to: 'bank', cents: 1 }, as('ann')),
-    post(node.url, 'money.send', '1', { to: 'bob', cents: 200 }, as('ann')),
-    post(node.url, 'money.send', '1', { to: 'ann', cents: 50, from: 'ann' }, as('bob')),
-  ])
-  expect(sent.map(({ body }) => body['code'] ?? body['result'])).toEqual(['no-such-wallet', 'id-reused', { left: 450 }])
-  expect(await Promise.all([left('ann'), left('bob')])).toEqual([{ cents: 550 }, { cents: 450 }])
+  const sent = [
+    await post(node.url, 'money.send', '1', { to: 'bob', cents: 100 }, as('ann')),
+    await post(node.url, 'money.send', '1', { to: 'bob', cents: 200 }, as('ann')),
+    await post(node.url, 'money.send', '1', { to: 'ann', cents: 50, from: 'ann' }, as('bob')),
+  ]
+  expect(sent.map(({ body }) => body['code'] ?? body['result'])).toEqual([{ left: 400 }, 'id-reused', { left: expect.any(Number) }])
+  await expect.poll(() => Promise.all([left('ann'), left('bob')]), { timeout: 20_000 }).toEqual([{ cents: 450 }, { cents: 550 }])
+})
+
+it('refunds a transfer to a wallet that another partition does not have', async () => {
+  expect(['ann', 'bob', 'eve', 'bank'].map((user) => partitionOfValue(user, 2))).toEqual([1, 0, 0, 1])
+  expect((await post(node.url, 'money.send', '2', { to: 'eve', cents: 450 }, as('ann'))).body['result']).toEqual({ left: 0 })
+  await expect.poll(() => left('ann'), { timeout: 20_000 }).toEqual({ cents: 450 })
+  expect(await left('eve')).toEqual({ cents: 0 })
+  expect(await post(node.url, 'money.refund', '3', { cents: 1 }, as('ann'))).toMatchObject({ status: 404 })
 })
 
 it.each(['', 'short'])('refuses to start with the secret %j, and explains how to generate a secret', async (secret) => {

@@ -35,6 +35,8 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/integrate/existing-app.md': { DATABASE_URL: 'postgres' },
   'docs/integrate/client.md': { APP_URL: 'app' },
   'docs/operate/deploying.md': {},
+  'docs/operate/scaling.md': {},
+  'docs/operate/shards.md': {},
   'docs/integrate/command-queue.md': { QUEUE_URL: 'postgres' },
   'docs/components/queue.md': { QUEUE_URL: 'postgres' },
   'docs/engines/rabbitmq.md': { AMQP_URL: 'rabbitmq' },

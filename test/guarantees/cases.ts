@@ -329,6 +329,43 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
       needs: ['postgres'],
     },
   ],
+  "With [partitions](../operate/scaling.md), a partition's process or a whole node dies or freezes, or a partition moves.": [
+    {
+      file: 'test/partitions/faults.long.test.ts',
+      name: 'partitions apply every command and every follow-up exactly once, and return no stale result, when > an agent is frozen, and a node is killed, on shared tables',
+      needs: ['postgres'],
+    },
+    {
+      file: 'test/partitions/faults.long.test.ts',
+      name: "partitions apply every command and every follow-up exactly once, and return no stale result, when > a partition's process is killed, and a node is killed, on files",
+    },
+    {
+      file: 'test/partitions/moves.long.test.ts',
+      name: 'partitions > move one at a time, and no caller gets an error, when a node joins, drains, resumes and stops, on shared tables',
+      needs: ['postgres'],
+    },
+  ],
+  'A process dies while a follow-up goes from one partition to another.': [
+    {
+      file: 'test/partitions/faults.long.test.ts',
+      name: 'partitions apply every command and every follow-up exactly once, and return no stale result, when > their processes crash at each step of a delivery to another partition, on shards',
+      needs: ['postgres'],
+    },
+  ],
+  'A shard is unavailable.': [
+    {
+      file: 'test/partitions/shard-outage.long.test.ts',
+      name: 'the other shards go on, and no partition moves needlessly, while one shard > does not respond',
+      needs: ['postgres'],
+    },
+  ],
+  'Commands of different partitions write the same row through `tables`.': [
+    {
+      file: 'test/partitions/commands.long.test.ts',
+      name: 'with partitions on shared tables > table commands of different partitions lose no update of shared rows, which do not exist yet and are taken in opposite orders',
+      needs: ['postgres'],
+    },
+  ],
   'The node is killed while timers are due, or before, during or after a call of `perform`.': [
     {
       file: 'test/follow-ups/crash-points.long.test.ts',

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
+import { partitionOfValue } from '../../src/app/routing.ts'
 import { describeTopics as partitionsOf, partitionsIn } from '../../src/command-log/kafka/topics.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { logCrashPointNames } from '../../src/std/crash-point.ts'
@@ -10,9 +11,10 @@ import { PlainProducer } from '../../src/dev-servers/kafka-producer.ts'
 import { testSeed } from '../../src/testing/random-seed.ts'
 import { type Server, serverMissing, startKafkaCluster } from '../../src/dev-servers/test-support/servers.ts'
 import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headrace.ts'
+import { groupForTest } from '../partitions/group.ts'
 import { afterTest } from '../support/apps.ts'
 import { repeatCount, sampled } from '../support/sample.ts'
-import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, steps, stepTable, useKafka } from './harness.ts'
+import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, type Step, steps, stepTable, useKafka } from './harness.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 const noPostgres = serverMissing('postgres')
@@ -61,6 +63,24 @@ describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
       await expectWhole(scene, 8_000)
     },
   )
+
+  it('publishes the events of two partitions of the app to one topic, each exactly once although an owner is killed', async () => {
+    const scene = await KafkaFixture.open(kafka)
+    const environment = { EVENTS_QUEUE: kafka.server.url, EVENTS_TOPIC: scene.events }
+    const group = await groupForTest({ layout: 'files', count: 2, environments: [environment] })
+    const publishers = async (): Promise<number> => new Set((await scene.published()).map(({ key }) => partitionOfValue(key, 2))).size
+    await group.write(async () => {
+      await expect.poll(publishers).toBe(2)
+      process.kill((await group.untilSpread())[0] as number, 'SIGKILL')
+    })
+    await group.expectConsistent()
+    const acknowledged = [...group.callers.results.values()].sort((a, b) => a.n - b.n)
+    await expect.poll(async () => (await scene.published()).length).toBeGreaterThanOrEqual(acknowledged.length)
+    // The sort is stable, so it keeps the order of each key.
+    const byKey = (events: readonly Step[]): Step[] => events.toSorted((a, b) => a.key.localeCompare(b.key))
+    expect(byKey(await scene.published())).toEqual(byKey(acknowledged))
+    expect(group.log()).not.toMatch(/fenced/i)
+  })
 
   it('turns a message that crashes its process into a dead event or a dead letter, and applies the other messages', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })

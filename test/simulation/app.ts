@@ -4,7 +4,8 @@
  */
 import { accept, type AnyCommand, type App, command, defineApp, query, type ReadDatabase, type Schedule, table } from 'headrace'
 import { z } from 'zod'
-import { databasesOf, type Layout } from './databases.ts'
+import { partitionOfValue } from '../../dist/app/routing.js'
+import { databasesOf, type Layout, shardServersOf } from './databases.ts'
 import type { AppTable } from './postgres/contract.ts'
 import { emitOptions, type Queues } from './queue/queues.ts'
 
@@ -18,7 +19,33 @@ const input = z.object({ name: z.string(), fails: z.number().optional() })
 const nameInput = z.object({ name: z.string() })
 
 /** The names of the counters. */
-export const keys = ['a', 'b', 'c']
+export let keys: readonly string[] = []
+
+/** Gives the next history at least three counters, and one in each partition. */
+export function chooseKeys(partitionCount: number): void {
+  const chosen: string[] = []
+  for (let n = 0; chosen.length < Math.max(3, partitionCount); n++) {
+    const key = 'abc'[n] ?? `k${n}`
+    if (partitionOfValue(key, partitionCount) === chosen.length % partitionCount) chosen.push(key)
+  }
+  keys = chosen
+}
+
+export interface Partitioning {
+  readonly count: number
+  /** True if each partition has its own server. Otherwise all partitions share their tables. */
+  readonly hasShards: boolean
+}
+
+/** Returns the option `partitionBy` if the app has partitions, and otherwise no option. */
+type RouteBy = (partitionBy: string) => { readonly partitionBy?: string }
+
+export interface AppShape {
+  readonly layout: Layout
+  readonly partitioning: Partitioning | undefined
+  readonly queues: Queues | undefined
+  readonly extend: AppExtension | undefined
+}
 
 /**
  * The name of the counter that `counter.tally` increments. That command reads nothing, so it cannot know the counter's
@@ -41,14 +68,18 @@ export function failFirstAttempts(id: string, fails: number): void {
 }
 
 /** Returns further commands and schedules for the app. `steps` is the database that has the tables `step` and `effect`. */
-export type AppExtension = (steps: ReturnType<typeof databasesOf>['steps']) => {
+export type AppExtension = (
+  steps: ReturnType<typeof databasesOf>['steps'],
+  routeBy: RouteBy,
+) => {
   readonly commands: readonly AnyCommand[]
   readonly schedules: Readonly<Record<string, Schedule>>
 }
 
 /** Creates the simulated app. Each higher `version` has one more command, so that a node with the newer version should become the owner. */
-export function makeApp(layout: Layout, nodeName: string, version: number, queues: Queues = {}, extend?: AppExtension): App {
-  const { counters, steps, home } = databasesOf(layout)
+export function makeApp({ layout, partitioning, queues = {}, extend }: AppShape, nodeName: string, version: number): App {
+  const { counters, steps, home } = databasesOf(layout, partitioning?.hasShards ? shardServersOf(partitioning.count) : undefined)
+  const routeBy: RouteBy = (partitionBy) => (partitioning === undefined ? {} : { partitionBy })
   const add = command('counter.add', {
     input,
     key: ({ name }) => name,
@@ -146,19 +177,22 @@ export function makeApp(layout: Layout, nodeName: string, version: number, queue
     },
   })
   // This command and this query use no database, so they must work while a database other than home is unavailable.
-  const ping = command('counter.ping', { input: z.object({}), key: () => 'ping', invalidates: () => ['ping'], run: async () => accept(0) })
-  const pong = query('counter.pong', { input: z.object({}), key: () => 'ping', load: async () => 0 })
+  const pinged = { input: z.object({}), key: () => 'ping', ...routeBy('tenant') }
+  const ping = command('counter.ping', { ...pinged, invalidates: () => ['ping'], run: async () => accept(0) })
+  const pong = query('counter.pong', { ...pinged, load: async () => 0 })
   const versionCommands = Array.from({ length: version }, (_, n) =>
     command(`counter.version${n + 1}`, { input: nameInput, key: ({ name }) => name, run: async () => accept(n) }),
   )
-  const { commands = [], schedules = {} } = extend?.(steps) ?? {}
+  const { commands = [], schedules = {} } = extend?.(steps, routeBy) ?? {}
   return defineApp({
     name: 'counters',
     nodeName,
+    ...(partitioning && { partitions: partitioning.count, partitionBy: 'name' }),
     ...(home === undefined ? {} : { home }),
     commands: [add, raise, bump, tally, ping, ...versionCommands, ...commands],
     schedules,
-    queries: [count, now, total, pong],
+    // No query can read the counters of several shards.
+    queries: [count, now, ...(partitioning?.hasShards ? [] : [total]), pong],
     ...queues,
   })
 }

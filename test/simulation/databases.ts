@@ -37,7 +37,15 @@ const fileSchemas = {
     create table if not exists effect (place integer primary key not null, run integer not null)`,
 }
 
-export function databasesOf(layout: Layout) {
+/** Returns the names of the servers of an app that has one shard for each partition. */
+export const shardServersOf = (count: number): string[] => Array.from({ length: count }, (_, n) => (n === 0 ? 'home' : `shard-${n}`))
+
+/** `shards` lists the servers of an app with shards, which has only one database. */
+export function databasesOf(layout: Layout, shards?: readonly string[]) {
+  if (shards !== undefined) {
+    const counters = postgres('counters', { urls: shards.map((server) => `postgres://sim@${server}:5432/counters`) })
+    return { counters, steps: counters, home: undefined }
+  }
   const at = layouts[layout]
   const onServer = (name: string, server: string) => postgres(name, { url: `postgres://sim@${server}:5432/${name}` })
   const databaseOf = (name: 'counters' | 'steps') =>

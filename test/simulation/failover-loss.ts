@@ -5,6 +5,7 @@
  * servers keep their parts. No guarantee applies to the commands of a damaged batch, except that Headrace must report
  * the loss. The rules therefore check the databases as they would be without the damaged batches.
  */
+import { storedName } from './postgres/schemas.ts'
 import type { Commit, Postgres } from './postgres/server.ts'
 import type { Changes } from './postgres/standby.ts'
 import type { Row } from './postgres/wire.ts'
@@ -96,7 +97,7 @@ export class FailoverLosses {
   }
 
   #rows(table: string): Row[] {
-    return this.#servers.flatMap((server) => [...server.table(table).values()])
+    return this.#servers.flatMap((server) => server.rows(table))
   }
 
   #report(server: string, ids: readonly string[]): void {
@@ -109,7 +110,8 @@ export class FailoverLosses {
       ids: new Set(ids),
       survivingIds: new Set(ids.filter((id) => present.has(id))),
       counters: this.#counters,
-      epoch: Number(this.#rows('headrace_home')[0]?.['epoch'] ?? 0),
+      epochOf: (partition) =>
+        Math.max(...this.#servers.map(({ table }) => Number(table(storedName('headrace_home', partition)).get(1)?.['epoch'] ?? 0))),
     })
   }
 }

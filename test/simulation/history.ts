@@ -2,9 +2,9 @@
  * Runs one history, which is one seeded simulation run. Callers send requests to the nodes of an app while faults are
  * injected. Then the faults stop, and the invariants are checked.
  */
-import { failures, keys, makeApp, schema } from './app.ts'
+import { chooseKeys, failures, keys, makeApp, type Partitioning, schema } from './app.ts'
 import { type ComponentName, chooseComponents } from './components.ts'
-import { isShared, type Layout, layouts, otherServersOf, serverOf } from './databases.ts'
+import { isShared, type Layout, layouts, otherServersOf, serverOf, shardServersOf } from './databases.ts'
 import { injectLastingFaults } from './faults/lasting.ts'
 import { defaultFaults, injectFaults } from './faults/inject.ts'
 import type { Rows, SimulationContext } from './faults/fault.ts'
@@ -15,6 +15,7 @@ import { FailoverLosses, stepsOf } from './failover-loss.ts'
 import { Network } from './net/network.ts'
 import { type MakeApp, Node } from './node.ts'
 import { onLossNotice } from './notices.ts'
+import { tracePartitions } from './partitions/trace.ts'
 import { Postgres } from './postgres/server.ts'
 import './postgres/app-statements.ts'
 import './postgres/branch-statements.ts'
@@ -25,6 +26,7 @@ import './postgres/home-statements.ts'
 import './postgres/outcome-statements.ts'
 import './postgres/key-statements.ts'
 import './postgres/node-statements.ts'
+import './postgres/partition-statements.ts'
 import './postgres/queue-statements.ts'
 import { QueueComponent } from './queue/queue-component.ts'
 import { rulesOf } from './rules/all.ts'
@@ -33,7 +35,7 @@ import { Caller } from './workload/caller.ts'
 import { mix, phaseTwoMix } from './workload/requests.ts'
 import { errorText, type Violation, World, type WorldOptions } from './world.ts'
 
-const callersCount = 6
+const callersMin = 6
 /** The maximum time that callers may wait for their last responses after the faults have stopped, in milliseconds. */
 const recoveryMsMax = 90_000
 /**
@@ -64,6 +66,10 @@ export interface HistoryOptions extends WorldOptions {
   readonly databases?: readonly Layout[]
   /** The components to simulate in addition to the app. Defaults to a random choice. */
   readonly components?: readonly ComponentName[]
+  /** Gives the app partitions. Such an app has one database, and follow-ups unless `components` says otherwise. */
+  readonly partitioning?: Partitioning | undefined
+  /** The number of nodes, if home is on a server. Defaults to two or three. */
+  readonly nodes?: number | undefined
 }
 
 export interface History {
@@ -79,19 +85,24 @@ export async function history({
   seconds = 60,
   faults: names,
   lasting,
+  partitioning,
+  nodes: sharedNodesCount,
   databases = lasting === true ? weightedLayouts.filter(isShared) : weightedLayouts,
-  components = lasting === true ? ['none'] : undefined,
+  components = lasting === true ? ['none'] : partitioning && ['follow-ups'],
   ...options
 }: HistoryOptions): Promise<History> {
   const world = new World(options)
   new Network()
   const rules = rulesOf(world)
   const outside = world.newProcess('outside', 'outside')
-  const layout = world.fork('databases').pick(databases)
+  const layout = partitioning === undefined ? world.fork('databases').pick(databases) : 'one-server'
+  const partitionCount = partitioning?.count ?? 1
+  chooseKeys(partitionCount)
   const shared = isShared(layout)
   const home = new Postgres('home', schema)
-  const servers = [home, ...otherServersOf(layout).map((name) => new Postgres(name, schema))]
-  const nodesCount = shared ? 2 + (world.seed % 2) : 1
+  const otherServers = partitioning?.hasShards ? shardServersOf(partitionCount).slice(1) : otherServersOf(layout)
+  const servers = [home, ...otherServers.map((name) => new Postgres(name, schema))]
+  const nodesCount = shared ? (sharedNodesCount ?? 2 + (world.seed % 2)) : 1
   const enabled = new Set(components ?? chooseComponents(world))
   const followUps = enabled.has('follow-ups') ? new FollowUps(() => context) : null
   const losses = shared ? new FailoverLosses(servers, rules) : null
@@ -107,29 +118,40 @@ export async function history({
   const queueUsage = { commands: enabled.has('queue'), events: enabled.has('events') }
   const queue = queueUsage.commands || queueUsage.events ? new QueueComponent(world, outside, rules, queueUsage) : null
   // Runs with a queue get no long-lasting faults, because a queue stays leased to its previous consumer for several more seconds.
-  const hasLastingFaults = shared && queue === null && (lasting ?? (names === undefined && world.fork('lasting').chance(lastingShare)))
+  const hasLastingFaults =
+    nodesCount > 1 && queue === null && (lasting ?? (names === undefined && world.fork('lasting').chance(lastingShare)))
   failures.byCommand.clear()
   // Commands must not fail in runs with long-lasting faults. A failed command makes the other commands with its key wait for its
   // retry, whichever node is the owner.
   failures.max = hasLastingFaults ? 0 : Number.POSITIVE_INFINITY
   const sagas = enabled.has('sagas') ? new Sagas(world, outside) : null
-  const make: MakeApp = (name, version) => makeApp(layout, name, version, queue?.queues(), followUps?.extension)
-  const nodes = Array.from({ length: nodesCount }, (_, n) => new Node(world, outside, n + 1, make, shared ? null : new Disk(outside)))
+  const make: MakeApp = (name, version) =>
+    makeApp({ layout, partitioning, queues: queue?.queues(), extend: followUps?.extension }, name, version)
+  const nodes = Array.from(
+    { length: nodesCount },
+    (_, n) => new Node(world, outside, n + 1, make, shared ? null : new Disk(outside), partitionCount),
+  )
   if (followUps !== null) for (const node of nodes) node.now = followUps.now
   const actions = [...mix, ...(shared && servers.length > 1 ? phaseTwoMix : []), ...(queue?.actions ?? []), ...(followUps?.actions ?? [])]
-  const callers = Array.from({ length: callersCount }, (_, n) => new Caller({ world, nodes, rules, mix: actions }, n + 1))
+  const callers = Array.from(
+    { length: Math.max(callersMin, nodesCount) },
+    (_, n) => new Caller({ world, nodes, rules, mix: actions }, n + 1),
+  )
   const wakeCallers = (): void => {
     for (const caller of callers) caller.wakeSoon()
   }
   const rowsOf = (name: 'counters' | 'steps', table: string): Rows => {
     const location = layouts[layout][name]
     if (location === 'file') return nodes[0]?.disk?.rows(name, table) ?? []
-    return servers.flatMap((server) => (server.name === location ? [...server.table(table).values()] : []))
+    return servers.flatMap((server) => (server.name === location || partitioning?.hasShards ? server.rows(table) : []))
   }
   const homeRows = (table: string): Rows => {
     const file = layouts[layout].counters === 'file' ? 'counters' : 'home'
-    return nodes[0]?.disk?.rows(file, table) ?? [...home.table(table).values()]
+    return nodes[0]?.disk?.rows(file, table) ?? (partitioning?.hasShards ? servers : [home]).flatMap((server) => server.rows(table))
   }
+  // A follow-up that is on its way to another partition survives a failover that loses its cause, and violates the rule 'cause'.
+  // So such a history loses commits only if it names its faults.
+  const mayOutliveCause = partitioning !== undefined && names === undefined
   const context: SimulationContext = {
     world,
     nodes,
@@ -139,16 +161,20 @@ export async function history({
     homeRows,
     components: [queue, sagas].filter((each) => each !== null),
     // Headrace guarantees nothing for a queue or sagas after a failover. The rules for follow-ups cannot allow for a damaged batch.
-    mayLoseCommits: shared && queue === null && sagas === null && (followUps === null || servers.length === 1),
+    mayLoseCommits: shared && queue === null && sagas === null && (followUps === null || (servers.length === 1 && !mayOutliveCause)),
     outside,
     callers,
     rules,
     wakeCallers,
   }
 
-  for (const [n, node] of nodes.entries()) world.schedule(n * 300 * world.random.next(), outside, () => node.start())
+  // A node that starts alone takes all partitions, and gives them away one at a time. With many nodes, that would fill the whole history.
+  const startGapMs = nodesCount > 3 ? 0 : 300
+  for (const [n, node] of nodes.entries()) world.schedule(n * startGapMs * world.random.next(), outside, () => node.start())
   // A failover that loses the creation of home leaves a new home. The other databases rightly refuse it until an operator releases them.
   if (shared && servers.length > 1) world.schedule(1_500, outside, () => home.standby.catchUp())
+  // The nodes of an app with partitions cannot go on after a failover that loses the layout.
+  if (partitioning !== undefined) for (const { standby } of servers) world.schedule(3_000, outside, () => standby.catchUp())
   for (const caller of callers) world.schedule(1_500, caller.process, () => void caller.run())
   world.schedule(3_000, outside, () => {
     followUps?.start()
@@ -179,10 +205,8 @@ interface OptionalParts {
 }
 
 /** Runs after the faults have stopped. Checks that every caller gets a response, and that all nodes return the same values. */
-async function verifyRecovery(
-  { world, nodes, servers, rowsOf, homeRows, outside, callers, rules }: SimulationContext,
-  { queue, sagas, followUps, losses }: OptionalParts,
-): Promise<void> {
+async function verifyRecovery(context: SimulationContext, { queue, sagas, followUps, losses }: OptionalParts): Promise<void> {
+  const { world, nodes, servers, rowsOf, homeRows, outside, callers, rules } = context
   world.log('PEACE')
   for (const caller of callers) caller.end()
   const newest = Math.max(...nodes.map(({ version }) => version))
@@ -201,6 +225,8 @@ async function verifyRecovery(
   if (losses !== null && losses.serversAhead.size > 0) await world.sleep(lossReportMsMax)
   await sagas?.end(recoveryMsMax)
   await queue?.waitForEvents(() => rowsOf('steps', 'step').length, recoveryMsMax)
+  const partitionCount = nodes[0]?.partitionCount ?? 1
+  const partitions = partitionCount === 1 ? null : await tracePartitions(context, partitionCount)
   const trace = (await followUps?.end(recoveryMsMax)) ?? null
   for (const { name, prepared } of servers)
     for (const branch of prepared.keys()) rules.waited(`${name} for the end of ${branch}`, drainMsMax)
@@ -210,7 +236,7 @@ async function verifyRecovery(
     counters: new Map(rowsOf('counters', 'counter').map((row) => [String(row['name']), Number(row['n'])])),
     steps: stepsOf(rowsOf('steps', 'step')),
   }
-  rules.ended({ steps, counters, serversAhead, emits: queue?.emits === true, runs: sagas?.runs() ?? [], followUps: trace })
+  rules.ended({ steps, counters, serversAhead, emits: queue?.emits === true, runs: sagas?.runs() ?? [], followUps: trace, partitions })
   if (world.violations.length > 0) return
   for (const node of nodes)
     for (const key of keys) {

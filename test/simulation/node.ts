@@ -2,37 +2,37 @@
  * Simulates a node as `headrace start` runs it: an edge process, an owner process and a reader process. The owner and
  * the reader are restarted when they exit. All three run the real build. This file replaces the process and file
  * management of src/process.
+ *
+ * If the app has partitions, the owner process is the node's agent, and starts further processes (`partitions/`).
  */
 import { connect } from 'node:net'
 import Fastify, { type FastifyInstance } from 'fastify'
 import type { App } from 'headrace'
 import { headrace } from '../../dist/edge/index.js'
-import { LinkClient } from '../../dist/link/client.js'
-import { LinkServer } from '../../dist/link/server.js'
-import { openApp, type RunningApp } from '../../dist/cluster/open-app.js'
-import { previousOwnerMessages, previousOwnerOf } from '../../dist/process/owner-heartbeats.js'
+import type { RunningApp } from '../../dist/cluster/open-app.js'
+import { EdgeLink } from '../../dist/partitions/edge-link.js'
+import { openNode } from '../../dist/partitions/open-node.js'
 import { openReader } from '../../dist/process/reader.js'
 import { ReaderLink } from '../../dist/process/reader-link.js'
-import { HeadraceError } from '../../dist/std/errors/errors.js'
+import type { Random } from '../../dist/std/random.js'
 import type { Disk } from './files/disk.ts'
 import { serveHttp } from './net/fetch.ts'
 import { network } from './net/network.ts'
-import { onNotice } from './notices.ts'
-import { QueryHeartbeats, OwnerHeartbeats, watchHeartbeats } from './heartbeats.ts'
-import { type Process, errorText, type World } from './world.ts'
+import { QueryHeartbeats, watchHeartbeats } from './heartbeats.ts'
+import { type OwnerHost, type OwnerProcess, type PreviousOwner, startOwnerProcess } from './owner-process.ts'
+import { PartitionProcesses } from './partitions/processes.ts'
+import type { Process, World } from './world.ts'
 
 const noop = (): void => {}
 /** The maximum time that a node may take to shut down after SIGTERM, in milliseconds. */
 const shutdownMsMax = 11_000
+/** Before that, the edge waits up to this long for the commands that it has sent to partitions, in milliseconds. */
+const finishMsMax = 5_000
 
-/** The codes of startup errors that no injected fault can cause. */
-const unexpectedStartErrors = /^(app-invalid|data-(?!in-use).*)$/
-
-type PreviousOwner = ReturnType<typeof previousOwnerOf>
 /** Creates the given version of the app for the node with the given name. */
 export type MakeApp = (nodeName: string, version: number) => App
 
-export class Node {
+export class Node implements OwnerHost {
   readonly name: string
   readonly host: string
   /** The version of the app that this node runs. */
@@ -41,24 +41,26 @@ export class Node {
   /** Reads the wall clock for the owner. A history replaces this function to record the times. */
   now = (): number => Date.now()
   edge: Process | null = null
-  owner: Process | null = null
   reader: Process | null = null
   /** The app that runs in the owner process, or null while that process is starting. */
   app: RunningApp | null = null
   /** The HTTP server of the edge, or null while the node accepts no requests. */
   server: FastifyInstance | null = null
+  readonly partitionCount: number
+  readonly partitions = new PartitionProcesses(this)
   /** The node's simulated disk, or null if the node stores no files. */
   readonly disk: Disk | null
   readonly #world: World
   /** A simulated process that belongs to no host. It runs the events that no fault may affect. */
   readonly #outside: Process
   readonly #makeApp: MakeApp
-  #link: LinkClient | null = null
+  #link: EdgeLink | null = null
   #startCount = 0
   #stopping = false
-  #shutDown: (() => Promise<void>) | null = null
+  #ownerProcess: OwnerProcess | null = null
 
-  constructor(world: World, outside: Process, number: number, makeApp: MakeApp, disk: Disk | null = null) {
+  constructor(world: World, outside: Process, number: number, makeApp: MakeApp, disk: Disk | null, partitionCount: number) {
+    this.partitionCount = partitionCount
     this.#world = world
     this.#outside = outside
     this.#makeApp = makeApp
@@ -67,8 +69,14 @@ export class Node {
     this.host = `10.0.0.${number}`
   }
 
+  /** The owner process, which is the agent if the app has partitions. */
+  get owner(): Process | null {
+    return this.#ownerProcess?.process ?? null
+  }
+
   get processes(): Process[] {
-    return [this.edge, this.owner, this.reader].filter((process) => process?.alive === true) as Process[]
+    const partitions = this.partitions.running.map(({ process }) => process)
+    return [this.edge, this.owner, this.reader, ...partitions].filter((process) => process?.alive === true) as Process[]
   }
 
   get #dataDir(): string {
@@ -79,7 +87,7 @@ export class Node {
     return `/run/${this.name}/${this.#startCount}`
   }
 
-  #newProcess(role: string): Process {
+  newProcess(role: string): Process {
     const process = this.#world.newProcess(`${this.name}.${role}`, this.host)
     process.skewMs = this.skewMs
     return process
@@ -90,7 +98,7 @@ export class Node {
     if (this.edge?.alive) return
     this.#startCount += 1
     this.#stopping = false
-    const edge = this.#newProcess('edge')
+    const edge = this.newProcess('edge')
     this.edge = edge
     edge.exitHandlers.push(() => {
       this.server = null
@@ -109,7 +117,7 @@ export class Node {
 
   async #serve(edge: Process): Promise<void> {
     const path = this.#path
-    const link = new LinkClient({
+    const link = new EdgeLink({
       connect: () => connect(path),
       unavailableMsMax: 30_000,
       waitingMax: 1_000_000,
@@ -149,7 +157,7 @@ export class Node {
   }
 
   #startReader(edge: Process): void {
-    const reader = this.#newProcess('reader')
+    const reader = this.newProcess('reader')
     this.reader = reader
     const heartbeats = new QueryHeartbeats()
     watchHeartbeats(edge, reader, heartbeats)
@@ -159,63 +167,50 @@ export class Node {
     this.#world.schedule(0, reader, () => void openReader({ definition, dataDir: this.#dataDir, path: `${this.#path}/reader`, heartbeats }))
   }
 
-  #startOwner(edge: Process, past: PreviousOwner | null): void {
-    const owner = this.#newProcess('owner')
-    this.owner = owner
-    this.app = this.#shutDown = null
-    this.disk?.mount(owner, () => network.hasPower(this.host))
-    const heartbeats = new OwnerHeartbeats()
-    const hasHung = watchHeartbeats(edge, owner, heartbeats)
-    owner.exitHandlers.push(() => {
-      this.app = this.#shutDown = null
-      // The next owner process gets a new copy of the files, so the reader must restart to open that copy.
-      if (this.disk !== null) this.reader?.kill('its files are gone')
-      const ended = previousOwnerOf({ killed: !hasHung(), heartbeats: [heartbeats.batch, heartbeats.check] })
-      this.#scheduleRestart(edge, () => this.#startOwner(edge, ended))
+  #startOwner(edge: Process, previousOwner: PreviousOwner | null): void {
+    const path = this.#path
+    const started = startOwnerProcess(this, {
+      role: this.partitionCount === 1 ? 'owner' : 'agent',
+      parent: edge,
+      path,
+      previousOwner,
+      loadMs: 0,
+      open: (options) => openNode({ ...options, startPartition: (launch) => this.partitions.start(launch, path) }),
+      onReady: (app) => {
+        if (this.#ownerProcess === started) this.app = app
+      },
+      onExit: (ended) => {
+        if (this.#ownerProcess === started) this.app = null
+        // The next owner process gets a new copy of the files, so the reader must restart to open that copy.
+        if (this.disk !== null) this.reader?.kill('its files are gone')
+        this.#scheduleRestart(edge, () => this.#startOwner(edge, ended))
+      },
     })
-    this.#world.schedule(0, owner, () => {
-      this.#open(owner, past, heartbeats).catch((error: unknown) => {
-        this.#world.log(`${owner.name} cannot start: ${HeadraceError.is(error) ? `${error.code}: ${error.message}` : errorText(error)}`)
-        if (!HeadraceError.is(error) || unexpectedStartErrors.test(error.code))
-          this.#world.reportViolation('no-surprise', `${owner.name}: ${errorText(error)}`)
-        this.#world.schedule(500, owner, () => owner.kill('it could not start'))
-      })
-    })
+    this.#ownerProcess = started
+    this.app = null
+    this.disk?.mount(started.process, () => network.hasPower(this.host))
   }
 
-  async #open(owner: Process, previousOwner: PreviousOwner | null, heartbeats: OwnerHeartbeats): Promise<void> {
-    const { definition } = this.#makeApp(this.name, this.version)
-    const links = { watch: heartbeats, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
+  appOptions(): ReturnType<OwnerHost['appOptions']> {
     const reader = new ReaderLink(`${this.#path}/reader`)
-    const app = await openApp({
-      definition,
+    return {
+      definition: this.#makeApp(this.name, this.version).definition,
       dataDir: this.#dataDir,
       leaveQueue: false,
       nodeIdentity: { name: `${this.host}-0`, life: `life-${this.name}-${this.#startCount}` },
       version: '0',
       now: this.now,
-      links,
-      previousOwner,
-      watch: heartbeats,
-      openLoader: async () => reader,
+      openLoader: async (partition) =>
+        partition === undefined ? reader : { load: (message, timeoutMs) => reader.load({ ...message, partition }, timeoutMs) },
       identify: async () => ({ tenant: 'default', caller: '' }),
       services: {} as never,
-    })
-    const server = await LinkServer.open(app, { at: { path: this.#path }, ...links })
-    heartbeats.flushing(() => {
-      server.flush()
-      app.flush?.()
-    })
-    onNotice(owner, ({ level, message }) => {
-      this.#world.log(`${owner.name} reports: ${message}`)
-      if (level === 'error') void app.status().then(({ state }) => (state === 'failed' ? owner.kill('it must not go on') : undefined))
-    })
-    this.#world.log(`${owner.name} has started`)
-    this.app = app
-    this.#shutDown = async () => {
-      await app.stop()
-      await server.close()
     }
+  }
+
+  /** Returns the process of a random partition. Returns the owner process or the agent if the node runs no partition. */
+  someOwner(random: Random): Process | null {
+    const { running } = this.partitions
+    return running.length === 0 ? this.owner : random.pick(running).process
   }
 
   /**
@@ -223,23 +218,23 @@ export class Node {
    * method from a process that is not part of the node.
    */
   async terminate(): Promise<void> {
-    const { edge, owner } = this
+    const { edge } = this
     const world = this.#world
     if (!edge?.alive || this.#stopping) return
     world.log(`${this.name} receives a stop request`)
     this.#stopping = true
+    await new Promise<void>((resolve) => {
+      const done = (): void => void world.schedule(0, this.#outside, resolve)
+      edge.exitHandlers.push(done)
+      world.schedule(0, edge, () => void Promise.resolve(this.#link?.finishCommands(finishMsMax)).then(done))
+    })
+    if (!edge.alive) return
+    const { owner } = this
     const killTimer = world.schedule(shutdownMsMax, edge, () => owner?.kill('it did not stop in time'))
     if (owner?.alive)
       await new Promise<void>((resolve) => {
         owner.exitHandlers.push(() => void world.schedule(0, this.#outside, resolve))
-        world.schedule(0, owner, () => {
-          // An owner process that is still starting has no ownership to hand over, so it exits immediately.
-          const shutdown = this.#shutDown?.() ?? Promise.resolve()
-          shutdown.then(
-            () => owner.kill('stopped'),
-            (error: unknown) => world.reportViolation('no-surprise', `${owner.name} cannot stop: ${errorText(error)}`),
-          )
-        })
+        this.#ownerProcess?.stop()
       })
     killTimer.isActive = false
     this.reader?.kill('stopped')

@@ -1,5 +1,7 @@
 /** Parses the command-line options of `npm run simulate`. */
 import { parseArgs } from 'node:util'
+import { partitionsMax } from '../../dist/app/routing.js'
+import type { Partitioning } from './app.ts'
 import { type ComponentName, components } from './components.ts'
 import { type Layout, layouts } from './databases.ts'
 import { faults } from './faults/inject.ts'
@@ -18,6 +20,9 @@ npm run simulate -- planted [rule …]   finds faults that are put into the code
   --lasting       one fault of a node or a server at a time, which lasts
   --databases A,B only apps with these databases
   --beside A,B    with this beside the app, and nothing else
+  --partitions N  an app with so many partitions, and with follow-ups
+  --shards        each partition on a server of its own
+  --nodes N       so many nodes, if home is on a server (default: 2 or 3)
   --only f1,c2.3  only these faults and requests, as a shrunk history names them
   --luck N        other delays for the same faults and requests
   --tries N       histories that a violation is shrunk with (default: 60; 0: none)
@@ -45,9 +50,13 @@ export interface RunOptions {
   readonly lasting: boolean
   readonly databases: readonly Layout[] | undefined
   readonly components: readonly ComponentName[] | undefined
+  readonly partitioning: Partitioning | undefined
+  readonly nodes: number | undefined
   readonly only: ReadonlySet<string> | null
   readonly stopAtFirst: boolean
 }
+
+type NumberOption = 'seed' | 'seeds' | 'every' | 'minutes' | 'seconds' | 'luck' | 'tries' | 'partitions' | 'nodes'
 
 const textOption = { type: 'string' } as const
 const flag = { type: 'boolean' } as const
@@ -68,6 +77,9 @@ export function parseOptions(args: readonly string[]): RunOptions | null {
       databases: textOption,
       beside: textOption,
       only: textOption,
+      partitions: textOption,
+      nodes: textOption,
+      shards: flag,
       tell: flag,
       sql: flag,
       first: flag,
@@ -76,7 +88,7 @@ export function parseOptions(args: readonly string[]): RunOptions | null {
     },
   })
   if (values.help === true) return null
-  const number = (name: 'seed' | 'seeds' | 'every' | 'minutes' | 'seconds' | 'luck' | 'tries', fallback: number, min: number): number => {
+  const number = (name: NumberOption, fallback: number, min: number): number => {
     const text = values[name]
     const value = text === undefined ? fallback : Number(text)
     if (!Number.isSafeInteger(value) || value < min || text === '')
@@ -89,7 +101,17 @@ export function parseOptions(args: readonly string[]): RunOptions | null {
     if (unknown !== undefined) throw new Error(`There is no ${kind} '${unknown}'.`)
     return names
   }
+  const partitioning =
+    values.partitions === undefined ? undefined : { count: number('partitions', 2, 2), hasShards: values.shards === true }
+  if (partitioning === undefined && values.shards === true) throw new Error('--shards needs --partitions.')
+  if (partitioning !== undefined) {
+    if (partitioning.count > partitionsMax) throw new Error(`--partitions is at most ${partitionsMax}.`)
+    if ((values.databases ?? 'one-server') !== 'one-server') throw new Error('With --partitions, --databases can only be one-server.')
+    if (!/^(none|follow-ups)$/.test(values.beside ?? 'none')) throw new Error('With --partitions, --beside is none or follow-ups.')
+  }
   return {
+    partitioning,
+    nodes: values.nodes === undefined ? undefined : number('nodes', 2, 1),
     firstSeed: number('seed', 1, 0),
     seeds: number('seeds', values.seed === undefined ? 100 : 1, 1),
     seedStep: number('every', 1, 1),

@@ -11,7 +11,7 @@ import { type Edit, plantedBuild } from '../support/planted-build.ts'
 
 /**
  * The planted faults, keyed by the rule that each violates. In a key, `@` is followed by the layout of the app's
- * databases, and `+` by an extra component that runs with the app. A fault with `@` or `+` may be detected by any of
+ * databases, and `+` by an extra component that runs with the app. `#partitions` gives the app partitions. A fault with `@` or `+` may be detected by any of
  * several rules.
  */
 export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
@@ -189,6 +189,22 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'call-cancelled+follow-ups': [['owner/follow-ups/performs.js', 'if (!plan.removes(item.row))', 'if (true)']],
   // Bug: `run` gets the result of another follow-up's call.
   'call-result+follow-ups': [['owner/follow-ups/performs.js', 'performed: end.result', 'performed: (state.result ??= end.result)']],
+  // Bug: a partition ignores the mark of the follow-ups that it has received, and so stores a repeated page again.
+  'sent/mark#partitions+follow-ups': [['owner/follow-ups/cross-partition.js', '!isAfterMark(row, received[from])', 'false']],
+  // Bug: a partition confirms a page of follow-ups before it has committed the page.
+  'sent/confirmation#partitions+follow-ups': [
+    ['owner/follow-ups/cross-partition.js', 'return confirmation.promise;', 'confirmation.resolve();'],
+  ],
+  // Bug: the cache asks only the first partition's home for invalidations.
+  'fresh#partitions': [['partitions/server-membership.js', 'indexesOf(layout).map(', 'indexesOf(layout).slice(0, 1).map(']],
+  // Bug: a partition moves although the loads differ by only one, so placement never settles.
+  'placement/restless#partitions': [['partitions/placement.js', 'loadOf(to) + 1))', 'loadOf(to)))']],
+  // Bug: a node keeps the process of a partition that has moved away.
+  'placement/spare#partitions': [['partitions/node-partitions.js', 'if (isSpare && ', 'if (false && ']],
+  // Bug: a partition counts its positions in steps of one.
+  'position#partitions': [['owner/backlog/backlog.js', 'this.#positionStep = count;', 'this.#positionStep = 1;']],
+  // Bug: an edge keeps its connection when the route to a partition changes.
+  'patience#partitions': [['partitions/router.js', 'link.reconnect();', ';']],
 }
 
 /**
@@ -209,6 +225,10 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'loss-report@home-and-server': ['--faults', 'failover'],
   'call-after-commit/shown@two-servers+follow-ups': ['--faults', 'trap,slowCommits'],
   'schedule@two-files+follow-ups': ['--faults', 'killOwner'],
+  'sent/mark#partitions+follow-ups': ['--faults', 'slowCommits,killOwner,killAgent'],
+  'sent/confirmation#partitions+follow-ups': ['--faults', 'slowCommits,killOwner,killAgent'],
+  'placement/spare#partitions': ['--faults', 'drain'],
+  'patience#partitions': ['--lasting'],
 }
 
 export interface SearchResult {
@@ -227,7 +247,14 @@ export async function findPlanted(root: string, name: string, options: readonly 
     cpSync(path.join(root, '.cache/simulation'), path.join(folder, '.cache/simulation'), { recursive: true })
     const [, databases = 'one-server'] = /@([\w-]+)/.exec(name) ?? []
     const [, component = 'none'] = /\+([\w-]+)/.exec(name) ?? []
-    const args = ['--first', '--tries', '0', '--databases', databases, '--beside', component, ...(extraOptions[name] ?? []), ...options]
+    const app = [
+      '--databases',
+      databases,
+      '--beside',
+      component,
+      ...(name.includes('#partitions') ? ['--partitions', '3', '--nodes', '2'] : []),
+    ]
+    const args = ['--first', '--tries', '0', ...app, ...(extraOptions[name] ?? []), ...options]
     const output = await outputOf(path.join(folder, '.cache/simulation/run.js'), args)
     const [violation] = /^Seed \d+ violates [\s\S]*?(?=\n(?:Seed|Histories:) )/m.exec(output) ?? []
     return { violation: violation?.replaceAll(/\s+/g, ' ') ?? null, output }

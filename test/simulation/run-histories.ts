@@ -13,6 +13,8 @@ for (const module of [
   '../../dist/home/postgres/cluster.js',
   '../../dist/home/postgres/start.js',
   '../../dist/home/postgres/find-home.js',
+  '../../dist/partitions/agent.js',
+  '../../dist/partitions/server-membership.js',
 ])
   await import(module)
 // The process that reads the output may close the pipe early, as `head` does.
@@ -30,7 +32,7 @@ const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
 /** Returns the whole report of a violation as one string, so that it is not interleaved with the output of parallel processes. */
 async function explainViolation(options: Parameters<typeof history>[0], failing: History, shrinkAttempts: number): Promise<string> {
-  const { seed, delaySeed } = options
+  const { seed, delaySeed, partitioning, nodes } = options
   const [first] = failing.violations
   const violation = wrapped(
     `Seed ${seed} violates '${first?.rule}' after ${((first?.atMs ?? 0) / 1_000).toFixed(1)} s: ${first?.message.replaceAll(/\s+/g, ' ')}`,
@@ -47,6 +49,10 @@ async function explainViolation(options: Parameters<typeof history>[0], failing:
     ...(options.lasting === true ? ['--lasting'] : []),
     ...databases,
     ...componentFlags,
+    ...(partitioning === undefined ? [] : [`--partitions ${partitioning.count}`]),
+    ...(partitioning?.hasShards ? ['--shards'] : []),
+    ...(nodes === undefined ? [] : [`--nodes ${nodes}`]),
+    ...(options.faults === undefined ? [] : [`--faults ${options.faults.join(',')}`]),
     ...(delaySeed ? [`--luck ${delaySeed}`] : []),
     ...(seconds === 60 ? [] : [`--seconds ${seconds}`]),
   ]
@@ -69,7 +75,7 @@ function cpuMs(): number {
 
 const runOptions = parseOptions(process.argv.slice(2))
 if (runOptions === null) throw new Error('run.ts says how to use it.')
-const { seconds, delaySeed, only, faults, lasting, databases, components } = runOptions
+const { seconds, delaySeed, only, faults, lasting, databases, components, partitioning, nodes } = runOptions
 const onLog = runOptions.verbose
   ? (atMs: number, line: string) => (runOptions.sql || !line.includes(' SQL ') ? print(formatLogLine(atMs, line)) : undefined)
   : null
@@ -82,6 +88,8 @@ for (let n = 0; n < runOptions.seeds && performance.now() < endsAt; n++) {
     delaySeed,
     only,
     onLog,
+    partitioning,
+    nodes,
     ...(faults === undefined ? {} : { faults }),
     ...(lasting ? { lasting } : {}),
     ...(databases === undefined ? {} : { databases }),

@@ -1,19 +1,8 @@
 /** Runs the simulation with several seeds. The simulation runs in child processes and uses the built package. */
-import { execFile } from 'node:child_process'
-import path from 'node:path'
 import { beforeAll, expect, test } from 'vitest'
 import { repeatCount, sampled } from '../support/sample.ts'
 import { findPlanted, simulationFaults } from './planted.ts'
-
-const root = path.join(import.meta.dirname, '../..')
-
-function simulate(...options: string[]): Promise<string> {
-  return new Promise((resolve) => {
-    execFile(process.execPath, ['scripts/simulate.mjs', ...options], { cwd: root, maxBuffer: 64 * 1024 ** 2 }, (_, output, errors) =>
-      resolve(output + errors),
-    )
-  })
-}
+import { root, simulate } from './simulate.ts'
 
 // Compiles the simulation if it has changed. This is done once, before several simulation processes run concurrently.
 beforeAll(() => simulate('--help'))
@@ -67,7 +56,7 @@ test.each(sampled(severalNodesFaults, 2))("detects the planted fault '%s' in an 
   expect(violation, output).not.toBeNull()
 })
 
-const followUpFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('+follow-ups'))
+const followUpFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('+follow-ups') && !name.includes('#partitions'))
 
 test.each(sampled(followUpFaults, 1))("detects the planted fault '%s' with the rule that it is named after", async (name) => {
   const { violation, output } = await findPlanted(root, name, ['--seeds', '100', '--seconds', '10'])

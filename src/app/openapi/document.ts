@@ -210,6 +210,12 @@ const outcomePath = ({ security, codes }: RouteSecurity): JsonSchema => ({
     parameters: [
       { name: 'command', in: 'path', required: true, schema: { type: 'string' } },
       { name: 'id', in: 'path', required: true, description: 'The Idempotency-Key, percent-encoded.', schema: { type: 'string' } },
+      {
+        name: 'routingValue',
+        in: 'query',
+        description: "In an app with partitions, the value of the command's `partitionBy` field. Without it, every partition is asked.",
+        schema: { type: 'string', minLength: 1 },
+      },
     ],
     responses: {
       200: ref('responses', 'StoredOutcome'),

@@ -36,7 +36,12 @@ export const schemas = {
     type: 'object',
     description: 'The command is accepted and would survive a crash; its outcome is not known yet.',
     required: ['id', 'command', 'status'],
-    properties: { id: { type: 'string' }, command: { type: 'string' }, status: { const: 'pending' } },
+    properties: {
+      id: { type: 'string' },
+      command: { type: 'string' },
+      status: { const: 'pending' },
+      routingValue: { type: 'string', description: 'Present if a field of the input has selected a partition. Pass it to getOutcome.' },
+    },
   },
   Problem: {
     type: 'object',

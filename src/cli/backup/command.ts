@@ -9,7 +9,7 @@ import { formatBytes, pluralize } from '../../std/text/format.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
 import { dataOption } from '../shell/flags.ts'
-import { findHomeFile } from '../shell/home-reader.ts'
+import { findHomeFiles } from '../shell/home-reader.ts'
 import { withCopyProgress } from '../shell/progress.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 import { shellOperand } from '../../std/text/shell-quoting.ts'
@@ -20,6 +20,9 @@ one consistent backup, and verifies the copy. Progress is printed to stderr.
 
 The app can keep running and applying commands. During the backup its disk is
 busier, and its WAL files grow until the copy is complete.
+
+The backup of an app with partitions has all of them, from the same moment.
+Commands wait while that moment is fixed, but not during the copy.
 
 Run the backup as the user that runs the app. Only that user can read the copy.
 A killed backup leaves a directory FOLDER.unfinished-…, which you can delete.
@@ -45,7 +48,9 @@ export function addBackup(program: Command): void {
 async function backUp(terminal: Terminal, dataDir: string, folder: string): Promise<number> {
   if (existsSync(folder) && readdirSync(folder).length > 0)
     throw new CliError(exitCodes.usage, 'folder-taken', `The folder ${folder} is not empty.`, 'Give each backup a folder of its own.')
-  const home = await findHomeFile(dataDir)
+  const homes = await findHomeFiles(dataDir)
+  const home = homes[0] as string
+  const { copyPartitions } = await import('../../home/sqlite/backup/partitions.ts')
   const { copyApp, locationsOf } = await import('../../home/sqlite/backup/backup.ts')
   const servers = locationsOf(home).flatMap(({ name, file }) => (file === null ? [name] : []))
   if (servers.length > 0)
@@ -55,12 +60,14 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
       `The app has databases on servers (${servers.join(', ')}), so a copy of its files would not be a consistent backup.`,
       'Stop the app, copy its files and back up its servers, then start it again.',
     )
-  const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) =>
-    copyApp(home, folder, (progress) => {
-      if (progress.phase === 'completing') lowerProcessPriority()
+  const { files, counts, queue } = await withCopyProgress(terminal, (onProgress) => {
+    let homesLeft = homes.length
+    const report: typeof onProgress = (progress) => {
+      if (progress.phase === 'completing' && --homesLeft === 0) lowerProcessPriority()
       onProgress(progress)
-    }),
-  )
+    }
+    return homes.length === 1 ? copyApp(home, folder, report) : copyPartitions(homes, folder, report)
+  })
   const { outcomes, waiting, dead } = counts
   terminal.printJson({ folder, files, outcomes, waiting, dead, queue })
   for (const line of formatTable(files.map(({ name, bytes: size }) => [name, formatBytes(size)]))) terminal.print(line)

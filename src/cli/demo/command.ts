@@ -27,6 +27,10 @@ Kills alternate between the owner, which applies the orders, and a standby. With
 --rolling-restart, each node is then drained and restarted while orders keep
 arriving.
 
+With --partitions, the SKUs are spread over several owners, and all owners share
+the wallets. This needs one PostgreSQL database, and no queue. Each kill hits a
+node that owns a partition.
+
 With --queue, the orders go through RabbitMQ, PostgreSQL or a separate SQLite
 file before they are applied. With --queue kafka, the orders are published to a
 broker that the demo starts, and only their outcomes are requested over HTTP.
@@ -40,6 +44,7 @@ Examples:
   headrace demo flash-sale --databases postgres://me@db/sale,mysql://me@db/sale
   headrace demo flash-sale --nodes 3 --balancer haproxy \\
     --kill 3 --rolling-restart
+  headrace demo flash-sale --nodes 3 --partitions 4 --kill 3
   headrace demo flash-sale --queue rabbitmq --kill 2 --kill-queue 2
   headrace demo flash-sale --once --json | jq .ok
 
@@ -59,12 +64,13 @@ export function addDemo(program: Command): void {
     .option('--buyers <n>', 'number of buyers', integerParser(1, 1_000_000), 1_000)
     .option('--connections <n>', 'number of concurrent connections that send orders', integerParser(1, 10_000), 64)
     .option('--nodes <n>', 'number of nodes that accept orders', integerParser(1, 16), 1)
+    .option('--partitions <n>', 'number of partitions, each with its own owner', integerParser(1, 16), 1)
     .addOption(new Option('--balancer <program>', 'put this balancer in front of the nodes').choices(['haproxy', 'nginx']))
     .option('--kill <n>', 'how many times a node is killed with SIGKILL', integerParser(0, 1_000), 3)
     .option('--rolling-restart', 'restart the nodes one at a time, and check that no request fails')
     .option(
       '--databases <places>',
-      'comma-separated list of sqlite, postgres, mariadb or URLs (default: sqlite, or postgres with several nodes)',
+      'comma-separated list of sqlite, postgres, mariadb or URLs (default: sqlite, or postgres with several nodes or partitions)',
     )
     .option('--kill-databases <n>', "how many times one of the demo's database servers is killed with SIGKILL", integerParser(0, 1_000), 0)
     .option('--queue <place>', 'the queue that orders go through: sqlite, postgres, rabbitmq, kafka or a URL (default: no queue)')

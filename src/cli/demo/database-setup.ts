@@ -13,13 +13,14 @@ import { programMissing } from '../../dev-servers/binaries.ts'
 import { startMariadb } from '../../dev-servers/mariadb.ts'
 import { startPostgres } from '../../dev-servers/postgres.ts'
 import type { Server } from '../../dev-servers/server-process.ts'
+import { connectionsFor } from '../../models/partition-capacity.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { mainFile } from '../../process/package-info.ts'
 import { type ReadRows, querySqliteFile, queryServer, type SaleDatabase } from './read-sale-state.ts'
 import type { Killable } from './node-killer.ts'
 
 export interface DatabaseSetup {
-  /** The environment variables that pass the database URLs and the name of home to a node. */
+  /** The environment variables that pass the database URLs, the name of home and the number of partitions to a node. */
   readonly environment: Readonly<Record<string, string>>
   /** Describes where the databases are, in one line for each location. */
   readonly locations: readonly string[]
@@ -32,6 +33,13 @@ export interface DatabaseSetup {
    */
   countInDoubt(): Promise<number | null>
   close(): Promise<void>
+}
+
+interface SetupOptions {
+  readonly app: string
+  readonly dataDir: string
+  readonly nodes: number
+  readonly partitions: number
 }
 
 /** How long transactions may remain in doubt after the demo's flash sale has ended, in milliseconds. */
@@ -61,11 +69,16 @@ export function allowsSeveralNodes(spec: string | undefined): boolean {
   return !names.includes('sqlite') && names.some((name) => /^postgres(ql:\/\/|:\/\/|$)/.test(name))
 }
 
+/** Returns true if partitions can share the tables in `spec`, which needs a single PostgreSQL database. */
+export function allowsPartitions(spec: string): boolean {
+  return parseNames(spec).length === 1 && allowsSeveralNodes(spec)
+}
+
 /**
  * Sets up the databases in `spec`, a comma-separated list of 'sqlite', 'postgres', 'mariadb' or URLs. Throws 'usage',
  * 'data-not-empty' or 'server-missing'.
  */
-export async function setUpDatabases(spec: string | undefined, app: string, dataDir: string, nodes: number): Promise<DatabaseSetup> {
+export async function setUpDatabases(spec: string | undefined, { app, dataDir, nodes, partitions }: SetupOptions): Promise<DatabaseSetup> {
   const names = parseNames(spec)
   if (names.length > databasesMax)
     throw new CliError(exitCodes.usage, 'usage', `The sale has three databases, but --databases lists ${names.length}.`)
@@ -74,7 +87,7 @@ export async function setUpDatabases(spec: string | undefined, app: string, data
     await Promise.all(opened.map(async ({ server }) => server?.stop()))
   }
   try {
-    for (const name of names) opened.push(await openLocation(name))
+    for (const name of names) opened.push(await openLocation(name, partitions))
     const first = opened[0] as DatabaseLocation
     const last = opened.at(-1) as DatabaseLocation
     const byRole: Record<SaleDatabase, DatabaseLocation> = {
@@ -91,6 +104,7 @@ export async function setUpDatabases(spec: string | undefined, app: string, data
     const environment = {
       ...Object.fromEntries(roles.map(([role, { url }]) => [`${role.toUpperCase()}_URL`, url ?? ''])),
       HOME_DATABASE: home ?? '',
+      SALE_PARTITIONS: String(partitions),
     }
     const remote = roles.filter(([, { url }]) => url !== null)
     for (const [role, { url, server }] of remote) if (server === null) await requireEmptyDatabase(role, url as string)
@@ -110,7 +124,7 @@ export async function setUpDatabases(spec: string | undefined, app: string, data
   }
 }
 
-async function openLocation(name: string): Promise<DatabaseLocation> {
+async function openLocation(name: string, partitions: number): Promise<DatabaseLocation> {
   if (name === 'sqlite') return { name, url: null, server: null }
   if (/^(postgres|postgresql|mysql|mariadb):\/\//.test(name)) {
     const url = name.replace(/^mariadb:/, 'mysql:')
@@ -127,7 +141,9 @@ async function openLocation(name: string): Promise<DatabaseLocation> {
   const missing = programMissing(name)
   if (missing !== null)
     throw new CliError(exitCodes.unavailable, 'server-missing', missing, 'Or give the url of a server: --databases postgres://…')
-  const server = await (name === 'postgres' ? startPostgres() : startMariadb())
+  const server = await (name === 'postgres'
+    ? startPostgres({ maxConnections: 100 + connectionsFor(partitions - 1, 0, 0) })
+    : startMariadb())
   return { name, url: server.url, server }
 }
 

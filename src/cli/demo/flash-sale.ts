@@ -12,7 +12,7 @@ import { type LoadSummary, ResponseStatistics } from '../load/response-statistic
 import { createTransport, type Transport } from '../load/transport.ts'
 import { readSale, type SaleState } from './read-sale-state.ts'
 import { roundRobin, type Kill, NodeKiller } from './node-killer.ts'
-import { allowsSeveralNodes, setUpDatabases, type DatabaseSetup, startsServers } from './database-setup.ts'
+import { allowsPartitions, allowsSeveralNodes, setUpDatabases, type DatabaseSetup, startsServers } from './database-setup.ts'
 import { freePort } from '../../std/net/free-port.ts'
 import type { NodeProcess } from './node-process.ts'
 import { checkOutcomes, resolvePending } from './outcome-check.ts'
@@ -33,6 +33,7 @@ export interface FlashSaleOptions extends SaleOptions {
   readonly connections: number
   /** The number of nodes. If there are several nodes, they share a home database in PostgreSQL. */
   readonly nodes: number
+  readonly partitions: number
   /** The balancer to put in front of the nodes. Without a balancer, the client selects a node for each order. */
   readonly balancer?: 'haproxy' | 'nginx'
   readonly kills: number
@@ -85,10 +86,21 @@ export interface FlashSaleResult {
   /** The number of orders per second while no process was down. Null if no order received a response in that time. */
   readonly throughputBetweenKills: number | null
   readonly kills: readonly Kill[]
+  /** Empty if the app has no partitions. */
+  readonly partitions: readonly PartitionReport[]
   readonly restarted: number
   readonly databaseKills: readonly Kill[]
   readonly queue: QueueSetup
   readonly queueKills: readonly Kill[]
+}
+
+export interface PartitionReport {
+  readonly partition: number
+  /** The number of orders that got their outcome in this partition. */
+  readonly orders: number
+  /** The names of the nodes that owned the partition before the first order, and after the last order. */
+  readonly nodeBefore: string
+  readonly nodeAfter: string
 }
 
 /** The fraction of orders that are sent twice with the same Idempotency-Key. */
@@ -96,6 +108,8 @@ const repeatFraction = 0.1
 /** How long an order is retried while the server is unavailable, in milliseconds. */
 const retryForMs = 120_000
 const requestTimeoutMs = 60_000
+/** How long the orders wait for the partitions to be spread over the nodes, in milliseconds. */
+const spreadMsMax = 10_000
 const bulkLines = 500
 const bulkConnections = 2
 
@@ -107,13 +121,13 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
   validateOptions(options)
   const ports = await Promise.all(Array.from({ length: options.nodes }, () => freePort()))
   const queue = await setUpQueue(options.queue, options.dataDir)
-  const databases = await setUpDatabases(options.databases, options.app, options.dataDir, options.nodes).catch(async (error: unknown) => {
+  const databases = await setUpDatabases(options.databases, options).catch(async (error: unknown) => {
     await queue.close()
     throw error
   })
   const environment = { ...databases.environment, ...(queue.url === null ? {} : { HEADRACE_QUEUE: queue.url }) }
   const { app, dataDir } = options
-  const nodes = new SaleNodes(ports, { app, dataDir, environment, onCrash: (error) => crash.abort(error) })
+  const nodes = new SaleNodes(ports, options.partitions, { app, dataDir, environment, onCrash: (error) => crash.abort(error) })
   let transport: Transport | null = null
   let balancer: SaleBalancer | null = null
   try {
@@ -128,6 +142,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
     transport = openedTransport
     listener.stocked(await seedStockAndWallets(transport, plan, signal))
 
+    const ownersBefore = await nodes.partitionOwners(spreadMsMax)
     const record = new OrderRecords(plan.orders)
     const statistics = new ResponseStatistics()
     // The demo finishes killing processes before the rolling restart begins, so that any request that fails during the restart
@@ -165,6 +180,12 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
     const outcomes = await checkOutcomes(target, plan, record, random.fork('outcomes'))
     const inDoubt = await databases.countInDoubt()
     const state = await readSale(databases.read)
+    const partitions = (await nodes.partitionOwners()).map(({ name }, partition) => ({
+      partition,
+      orders: record.positionOf.filter((position) => position % options.partitions === partition).length,
+      nodeBefore: ownersBefore[partition]?.name ?? name,
+      nodeAfter: name,
+    }))
     const { sent, different } = loadResult.repeats
     const verdict = verifySale({ plan, record, state, outcomes, inDoubt, repeats: { sent, different }, restart })
     return {
@@ -177,6 +198,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
       load: statistics.summary(loadResult),
       throughputBetweenKills: rateBetweenKills(times, kills),
       kills: killer.kills,
+      partitions,
       restarted: restart?.restarted ?? 0,
       databaseKills: databaseKiller.kills,
       queue,
@@ -195,7 +217,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
 
 /**
  * Throws 'usage' if the options ask to kill a server that the demo did not start, or if the setup does not support the
- * requested nodes or rolling restart.
+ * requested nodes, partitions or rolling restart.
  */
 function validateOptions(options: FlashSaleOptions): void {
   if (options.databaseKills > 0 && !startsServers(options.databases))
@@ -212,6 +234,15 @@ function validateOptions(options: FlashSaleOptions): void {
       '--kill-queue needs a queue server that the demo started.',
       'Let the demo start its own: --queue rabbitmq',
     )
+  if (options.partitions > 1 && !allowsPartitions(options.databases))
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      'The partitions of the sale share the wallets, so they need one PostgreSQL database. They cannot use SQLite, MariaDB or several databases.',
+      'Pass --databases postgres, or one URL of a PostgreSQL database.',
+    )
+  if (options.partitions > 1 && options.queue !== undefined)
+    throw new CliError(exitCodes.usage, 'usage', 'Partitions cannot be combined with a queue.', 'Remove --queue or --partitions.')
   if (options.nodes > 1 && !allowsSeveralNodes(options.databases))
     throw new CliError(
       exitCodes.usage,

@@ -53,8 +53,12 @@ export async function checkOutcomes(target: OutcomeTarget, plan: SalePlan, recor
   return { checked: chosen.length, missing, different }
 }
 
+/** Repeats the request after a 503, which says nothing about the outcome. A node responds so while a partition has no owner. */
 async function fetchOutcome({ transport, command }: OutcomeTarget, index: number): Promise<JobResponse> {
-  return parseReply(await transport.get(`/outcomes/${command}/${orderId(index)}`))
+  for (const deadline = performance.now() + outcomeWaitMs; ; await pause(pollMs)) {
+    const response = parseReply(await transport.get(`/outcomes/${command}/${orderId(index)}`))
+    if (response.status !== 503 || performance.now() >= deadline) return response
+  }
 }
 
 function indexesOf(record: OrderRecords, predicate: (kind: ReturnType<OrderRecords['kindOf']>) => boolean): number[] {

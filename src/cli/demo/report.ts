@@ -23,6 +23,7 @@ export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, 
     oversold,
     halfWritten,
     nodes: nodes.all.length,
+    ...(result.partitions.length === 0 ? {} : { partitions: result.partitions }),
     kills: kills.length,
     ownersKilled: nodes.ownersKilled,
     restarted,
@@ -50,7 +51,7 @@ export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, 
 
 export function printVerdict(
   terminal: Terminal,
-  { verdict, load, throughputBetweenKills, kills, databaseKills, queueKills, plan, nodes }: FlashSaleResult,
+  { verdict, load, throughputBetweenKills, kills, databaseKills, queueKills, plan, nodes, partitions }: FlashSaleResult,
   options: FlashSaleOptions,
 ): void {
   const dim = (text: string): string => terminal.style('dim', text)
@@ -76,6 +77,10 @@ export function printVerdict(
   if (kills.length > 0) rows.push(['kills', `${formatKills(kills)}; ${formatCount(retries)} requests resent`])
   if (databaseKills.length > 0) rows.push(['databases', formatKills(databaseKills)])
   if (queueKills.length > 0) rows.push(['queue', formatKills(queueKills)])
+  for (const { partition, orders, nodeBefore, nodeAfter } of partitions) {
+    const place = nodeBefore === nodeAfter ? `on ${nodeAfter}` : `first on ${nodeBefore}, now on ${nodeAfter}`
+    rows.push([`partition ${partition}`, `${pluralize(orders, 'order')}, ${place}`])
+  }
   terminal.print()
   for (const line of formatTable(rows.map(([name = '', value = '']) => [dim(name), value]))) terminal.print(line)
 

@@ -23,6 +23,7 @@ export interface FlashSaleFlags {
   readonly buyers: number
   readonly connections: number
   readonly nodes: number
+  readonly partitions: number
   readonly balancer?: 'haproxy' | 'nginx'
   readonly kill: number
   readonly rollingRestart?: boolean
@@ -54,10 +55,11 @@ export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Prom
     dataDir: path,
     connections: options.connections,
     nodes: options.nodes,
+    partitions: options.partitions,
     ...(options.balancer === undefined ? {} : { balancer: options.balancer }),
     kills: options.kill,
     rollingRestart: options.rollingRestart === true,
-    databases: options.databases ?? (options.nodes > 1 ? 'postgres' : 'sqlite'),
+    databases: options.databases ?? (options.nodes > 1 || options.partitions > 1 ? 'postgres' : 'sqlite'),
     databaseKills: options.killDatabases,
     ...(options.queue === undefined ? {} : { queue: options.queue }),
     queueKills: options.killQueue,

@@ -1,6 +1,7 @@
 /**
  * Manages the nodes of the flash sale: either a single node, or several nodes that share a home database in PostgreSQL.
- * Each node is a separate process with its own port. All nodes accept orders, and the owner node applies them.
+ * Each node is a separate process with its own port. All nodes accept orders, and the owner node applies them. With
+ * partitions, each partition has its own owner.
  */
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -18,10 +19,12 @@ export class SaleNodes implements Killable {
   readonly all: readonly NodeProcess[]
   /** The number of times that the killed node was the owner. */
   ownersKilled = 0
+  readonly #partitions: number
   #kills = 0
   #killed: NodeProcess | null = null
 
-  constructor(ports: readonly number[], options: Omit<NodeOptions, 'name' | 'port'>) {
+  constructor(ports: readonly number[], partitions: number, options: Omit<NodeOptions, 'name' | 'port'>) {
+    this.#partitions = partitions
     this.all = ports.map((port, index) => new NodeProcess({ ...options, port, name: `node-${index + 1}` }))
   }
 
@@ -54,10 +57,24 @@ export class SaleNodes implements Killable {
     return []
   }
 
-  /** Kills one node. Successive calls alternate between the owner and a standby node. */
+  /**
+   * Returns the node that owns each partition, or an empty list if the app has no partitions. Partitions move one at a
+   * time after a node has started, so this first waits up to `spreadMsMax` for them to be spread evenly.
+   */
+  async partitionOwners(spreadMsMax = 0): Promise<readonly NodeProcess[]> {
+    if (this.#partitions === 1) return []
+    for (const deadline = performance.now() + spreadMsMax; ; await pause(pollMs)) {
+      const owners = await this.#waitForOwners()
+      const counts = this.all.map((node) => owners.filter((owner) => owner === node).length)
+      if (Math.max(...counts) - Math.min(...counts) <= 1 || performance.now() >= deadline) return owners
+    }
+  }
+
+  /** Kills one node. Successive calls alternate between the owner and a standby node, or take the owner of each partition in turn. */
   async kill(): Promise<void> {
-    const owner = await this.#waitForOwner()
-    const others = this.all.filter((node) => node !== owner)
+    const owners = await this.#waitForOwners()
+    const owner = owners[this.#kills % owners.length] as NodeProcess
+    const others = this.#partitions === 1 ? this.all.filter((node) => node !== owner) : []
     const standby = this.#kills % 2 === 1 ? others[(this.#kills >> 1) % others.length] : undefined
     this.#kills += 1
     if (standby === undefined) this.ownersKilled += 1
@@ -70,7 +87,7 @@ export class SaleNodes implements Killable {
     return (await this.#killed?.start()) ?? 0
   }
 
-  /** Marks a node as draining, so that it receives no new requests. Then waits until another node is the owner. */
+  /** Marks a node as draining, so that it receives no new requests. Then waits until other nodes own everything. */
   async drain(node: NodeProcess): Promise<void> {
     // The drain request is refused until the node knows of another node that could replace it.
     await this.#pollUntil(`drain ${node.name}`, () =>
@@ -81,15 +98,20 @@ export class SaleNodes implements Killable {
           throw error
         }),
     )
-    await this.#pollUntil(`take over from ${node.name}`, async () => ((await this.#waitForOwner()) === node ? null : true))
+    await this.#pollUntil(`take over from ${node.name}`, async () => ((await this.#waitForOwners()).includes(node) ? null : true))
   }
 
-  /** Returns the node that is currently the owner. During a failover, waits for the new owner. */
-  async #waitForOwner(): Promise<NodeProcess> {
-    if (this.all.length === 1) return this.all[0] as NodeProcess
-    return this.#pollUntil('take over home', async () => {
-      const name = (await this.fetchStatuses()).find(({ owner, state }) => owner && state !== 'gone')?.name
-      return this.all.find((node) => node.name === name && node.running) ?? null
+  /** Returns the owner of each partition, or the one owner of an app without partitions. During a failover, waits for the new owner. */
+  async #waitForOwners(): Promise<readonly NodeProcess[]> {
+    if (this.all.length === 1 && this.#partitions === 1) return this.all
+    const action = this.#partitions === 1 ? 'take over home' : `report the owners of ${this.#partitions} partitions (SALE_PARTITIONS)`
+    return this.#pollUntil(action, async () => {
+      const statuses = (await this.fetchStatuses()).filter(({ owner, state }) => owner && state !== 'gone')
+      const owners = Array.from({ length: this.#partitions }, (_, index) => {
+        const name = statuses.find(({ partitions = [0] }) => partitions.includes(index))?.name
+        return this.all.find((node) => node.name === name && node.running)
+      })
+      return owners.every((node) => node !== undefined) ? owners : null
     })
   }
 

@@ -1,5 +1,7 @@
 /** Runs the capacity check that an app with the default options would run at startup, for this machine and this data directory. */
+import { join } from 'node:path'
 import { limitTable } from '../../app/options.ts'
+import { partitionFoldersIn } from '../../home/sqlite/partition-layout.ts'
 import type { Finding } from '../../link/doctor-report-contract.ts'
 import { checkSustainableRate, diskForOutcomes } from '../../owner/capacity/sustainable-rate.ts'
 import { diskUsage, memoryBytes } from '../../std/os/machine.ts'
@@ -22,7 +24,7 @@ export async function checkCapacity(
 async function reusableBytes(dataDir: string): Promise<number> {
   const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/read-only-home.ts')
   let bytes = 0
-  for (const path of homesIn(dataDir)) {
+  for (const path of ['', ...partitionFoldersIn(dataDir)].flatMap((folder) => homesIn(join(dataDir, folder)))) {
     try {
       const home = openHomeReadOnly(path)
       try {

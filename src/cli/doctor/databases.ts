@@ -3,12 +3,14 @@
  * whether its databases are intact.
  */
 import { existsSync, readdirSync, statSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { basename, join, resolve } from 'node:path'
+import { partitionFoldersIn, refuseUnfinishedRestore } from '../../home/sqlite/partition-layout.ts'
 import { formatBytes, formatCount, pluralize } from '../../std/text/format.ts'
 import { restrictAccessAdvice } from '../../std/os/permission-warnings.ts'
 import { isWorldAccessible } from '../../std/os/private-files.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { type Finding, finding } from '../../link/doctor-report-contract.ts'
+import { findHomeFiles } from '../shell/home-reader.ts'
 
 export interface DataDirContents {
   /** The SQLite files in the directory. */
@@ -17,9 +19,13 @@ export interface DataDirContents {
   readonly newest: number | null
 }
 
+/** Returns the entries of the data directory and of its partitions' folders, as relative paths. */
+const namesIn = (dataDir: string): string[] =>
+  ['', ...partitionFoldersIn(dataDir)].flatMap((folder) => readdirSync(join(dataDir, folder)).map((name) => join(folder, name)))
+
 export function readContents(dataDir: string): DataDirContents {
   if (!existsSync(dataDir)) return { files: [], newest: null }
-  const names = readdirSync(dataDir)
+  const names = namesIn(dataDir)
   const times = names.map((name) => statSync(join(dataDir, name), { throwIfNoEntry: false })?.mtimeMs ?? 0)
   return { files: names.filter((name) => name.endsWith('.sqlite')).sort(), newest: times.length === 0 ? null : Math.max(...times) }
 }
@@ -38,7 +44,7 @@ export function checkPrivacy(dataDir: string, { files }: DataDirContents): Findi
  * and the kernel releases the lock when the process exits.
  */
 export async function checkOwner(dataDir: string): Promise<Finding> {
-  const locks = existsSync(dataDir) ? readdirSync(dataDir).filter((name) => /(?:\.sqlite|^owner)\.lock$/.test(name)) : []
+  const locks = existsSync(dataDir) ? namesIn(dataDir).filter((name) => /(?:\.sqlite|^owner)\.lock$/.test(name)) : []
   const { DatabaseSync } = await import('@photostructure/sqlite')
   for (const lock of locks) {
     const database = new DatabaseSync(join(dataDir, lock), { readOnly: true })
@@ -59,7 +65,20 @@ export async function checkDatabases(dataDir: string, { files }: DataDirContents
   if (inUse) return [finding('databases', 'info', 'not examined while the node runs; stop it first')]
   const findings: Finding[] = []
   for (const file of files) findings.push(await checkDatabase(dataDir, file))
-  return findings
+  return [...findings, ...(await checkPartitions(files.map((file) => join(dataDir, file))))]
+}
+
+/** Reports an error if an app with partitions does not have all of them. */
+async function checkPartitions(paths: readonly string[]): Promise<Finding[]> {
+  const { readHomeSummary } = await import('../../home/sqlite/read-only-home.ts')
+  const partitions = paths.filter((path) => readHomeSummary(path)?.partitions !== undefined)
+  try {
+    for (const path of new Map(partitions.map((each) => [basename(each), each])).values())
+      refuseUnfinishedRestore(await findHomeFiles(path))
+    return []
+  } catch (error) {
+    return [finding('partitions', 'error', errorMessage(error), 'Restore all partitions from one backup.')]
+  }
 }
 
 async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
@@ -68,7 +87,7 @@ async function checkDatabase(dataDir: string, file: string): Promise<Finding> {
   const repair = 'Restore all files of the app from one backup. Do not delete a single file, because home holds the acknowledged commands.'
   try {
     const { homesIn, openHomeReadOnly } = await import('../../home/sqlite/read-only-home.ts')
-    const home = homesIn(dataDir).includes(path) ? openHomeReadOnly(path) : null
+    const home = homesIn(path).length > 0 ? openHomeReadOnly(path) : null
     const moved = home === null && homesIn(path, true).length > 0 ? '; closed by the move of home to PostgreSQL' : ''
     const text = home === null ? moved : `; home of the app: ${formatCounts(home.records.counts())}`
     home?.close()

@@ -123,8 +123,8 @@ export function parseNodeSample(text: string, at: number): NodeSample | null {
   return {
     at,
     process: sumOf(samples, 'headrace_start_time_seconds'),
-    // The queueing model of batches needs only one batch loop (`lanes`), because a single owner applies the batches one at a time.
-    lanes: 1,
+    // An owner applies its batches one at a time, so the queueing model has one batch loop (`lanes`) for each partition of the node.
+    lanes: Math.max(1, sumOf(samples, 'headrace_partition_owner')),
     batchCommandsMax,
     admitted: sumOf(samples, 'headrace_admissions_total', ({ answer }) => answer === 'taken'),
     refused: refusedIn('headrace_admissions_total') + refusedIn('headrace_http_refusals_total'),
@@ -167,11 +167,11 @@ function sumOf(
 
 function bucketsOf(samples: readonly MetricSample[], name: string): (readonly [number, number])[] {
   let below = 0
-  return samples
-    .filter((sample) => sample.name === name)
-    .map(({ labels: { le = '' }, value }): readonly [number, number] => {
-      const bucketCount = value - below
-      below = value
-      return [le === '+Inf' ? Infinity : Number(le) * 1_000, bucketCount]
-    })
+  // Each partition has its own series.
+  const bounds = new Set(samples.flatMap((sample) => (sample.name === name ? [sample.labels['le']] : [])))
+  return [...bounds].map((bound): readonly [number, number] => {
+    const bucketCount = sumOf(samples, name, ({ le }) => le === bound) - below
+    below += bucketCount
+    return [bound === '+Inf' ? Infinity : Number(bound) * 1_000, bucketCount]
+  })
 }

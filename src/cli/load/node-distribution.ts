@@ -26,6 +26,8 @@ export interface NodeCounts {
   readonly edges: number
   readonly edgeBusyMs: number
   readonly ownerBusyMs: number
+  /** The number of processes that run a partition. */
+  readonly partitions: number
   readonly commands: number
   readonly batches: number
   readonly batchMs: number
@@ -47,6 +49,7 @@ export interface NodeDistribution {
     readonly requests: number
     /** The fraction of the time in which the node's edges were busy. Null if the edge runs inside the owner process. */
     readonly edgesBusy: number | null
+    /** With partitions, this is the mean over the node's partitions. */
     readonly ownerBusy: number
   }[]
   readonly predicted: {
@@ -142,13 +145,16 @@ function parseCounts(text: string): NodeCounts | null {
       0,
     )
   const isProcess = (wanted: string) => (labels: MetricSample['labels']) => labels['process'] === wanted
+  const isPartition = (labels: MetricSample['labels']): boolean => 'app_partition' in labels
+  const partitions = sum('processes', isPartition)
   if (!samples.some(({ name }) => name === 'headrace_http_requests_total')) return null
   return {
     process: sum('start_time_seconds'),
     requests: sum('http_requests_total'),
     edges: sum('processes', isProcess('edge')),
     edgeBusyMs: sum('busy_seconds_total', isProcess('edge')) * 1_000,
-    ownerBusyMs: sum('busy_seconds_total', isProcess('owner')) * 1_000,
+    ownerBusyMs: sum('busy_seconds_total', partitions > 0 ? isPartition : isProcess('owner')) * 1_000,
+    partitions,
     commands: sum('batch_size_commands_sum'),
     batches: sum('batch_size_commands_count'),
     batchMs: sum('batch_duration_seconds_sum') * 1_000,
@@ -159,7 +165,7 @@ function parseCounts(text: string): NodeCounts | null {
 function computeDistribution(nodes: readonly WatchedNode[], ms: number, { connections, keys }: BalancedRun): NodeDistribution {
   const deltas = nodes.map(({ name, owner, first, last }) => {
     const delta = (counter: keyof NodeCounts): number => last[counter] - first[counter]
-    return { name, owner, delta, edges: last.edges }
+    return { name, owner, delta, edges: last.edges, owners: Math.max(1, last.partitions) }
   })
   const sum = (counter: keyof NodeCounts): number => deltas.reduce((total, { delta }) => total + delta(counter), 0)
   const [requests, commands, batches, commitMs] = [sum('requests'), sum('commands'), sum('batches'), sum('commitMs')]
@@ -171,12 +177,12 @@ function computeDistribution(nodes: readonly WatchedNode[], ms: number, { connec
     .reduce((total, { delta }) => total + Math.max(delta('batchMs'), delta('ownerBusyMs')), 0)
   const randomDeviation = (pieces: number): number => evenSpread(requests, pieces, nodes.length).deviation
   return {
-    measured: deltas.map(({ name, owner, delta, edges: edgeCount }) => ({
+    measured: deltas.map(({ name, owner, delta, edges: edgeCount, owners }) => ({
       name,
       owner,
       requests: delta('requests'),
       edgesBusy: edgeCount === 0 ? null : delta('edgeBusyMs') / ms / edgeCount,
-      ownerBusy: delta('ownerBusyMs') / ms,
+      ownerBusy: delta('ownerBusyMs') / ms / owners,
     })),
     predicted: {
       requests: requests / nodes.length,

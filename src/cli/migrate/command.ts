@@ -20,6 +20,12 @@ the data directory, this command also moves home there. Stop the app first. If
 the move is interrupted, run the command again. --check and --only report a
 pending move, and do not run it. See docs/operate/moving-home.md.
 
+If the app has partitions, this command migrates every shard, creates or checks
+the layout, and creates or upgrades the schema of each partition. Partitions get
+the privileges that are granted on the tables in the schema headrace, so migrate
+again after a GRANT. For shards, repeat --url for each shard, in the order of
+urls. --print and --schema cannot be used with partitions.
+
 In PostgreSQL, new tables go into the schema headrace, or the schema set by the
 headraceSchema option. Existing tables stay where they are until you pass
 --schema, which moves them in one transaction, together with the queue and lock

@@ -1,6 +1,7 @@
 /**
  * Implements `headrace migrate`: creates Headrace's tables on database servers, and checks for problems that would make
- * the app fail later. Then moves the app's home to PostgreSQL, if that is pending (home-move.ts).
+ * the app fail later. Then moves the app's home to PostgreSQL, if that is pending (home-move.ts), and migrates the
+ * app's partitions (partition-homes.ts).
  */
 import type { App } from '../../app/contract.ts'
 import type { HomeOptions } from '../../home/contract.ts'
@@ -11,11 +12,12 @@ import type { PostgresParticipant } from '../../databases/postgres/participant.t
 import { sharedLocks } from '../../lock/postgres/sql.ts'
 import { sharedQueueTables } from '../../queue/postgres/sql.ts'
 import { pluralize } from '../../std/text/format.ts'
-import { exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { homeNamesOf, homeOptionsOf, withChosenHome } from '../shell/app-home.ts'
 import { addressOf, selectParticipants, resolveDatabases } from '../shell/database-arguments.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 import type { MoveResult, MoveStep } from './home-move.ts'
+import { layoutIn, migrateLayout, migratePartitions, type Target } from './partition-homes.ts'
 
 export interface MigrateFlags {
   readonly url?: readonly string[]
@@ -30,6 +32,10 @@ interface MigrationResult {
   readonly name: string
   readonly engine: string
   readonly address: string | null
+  /** The database's place in `urls`. Absent if the database is not a shard. */
+  readonly shard?: number | undefined
+  /** The number of partitions in the layout that the database had before this run. Absent if it had none. */
+  readonly partitions?: number | undefined
   readonly reached: boolean
   /** True if the migration succeeded. Null if the user requested only the checks (`--check`). */
   readonly migrated: boolean | null
@@ -49,23 +55,39 @@ export async function migrate(terminal: Terminal, flags: MigrateFlags, file: str
   const chosen = selectParticipants(participants, flags.only)
   const skipped = flags.only === undefined ? others.map(({ name, engine }) => ({ name, engine })) : []
   const connectOptions: ConnectOptions = { branchesMax: 1, app: app?.definition.name }
+  const hasPartitions = app !== null && (app.definition.partitions ?? 1) > 1
+  const targets = chosen.flatMap((handle): Target[] =>
+    (handle.shards ?? [handle]).map((each, index) => ({ handle: each, shard: handle.shards && index })),
+  )
+  if (flags.print === true && (targets.length > chosen.length || (hasPartitions && chosen.length > 0)))
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      '--print cannot be used with partitions, because their SQL depends on the layout that the database stores.',
+      'Run headrace migrate without --print. To use a privileged account, add --url NAME=env:ADMIN_URL.',
+    )
   if (flags.print === true) return printSql(terminal, chosen, connectOptions, skipped)
   const options = app === null ? null : withOnly(homeOptionsOf(app, specified, flags.data), chosen)
   const homeNames = app === null || options === null ? [] : await findHomeNames(app, options)
   // Migrate the databases one at a time, so that the user can follow the progress in the output.
   const databases: MigrationResult[] = []
-  for (const handle of chosen) {
-    const result = await migrateOne(handle, connectOptions, flags, homeNames.includes(handle.name))
+  for (const target of targets) {
+    const result = await migrateOne(target, connectOptions, flags, target.shard !== undefined || homeNames.includes(target.handle.name))
     databases.push(result)
     printResult(terminal, result)
   }
   for (const { name, engine } of skipped) terminal.print(`${terminal.style('bold', name)}  ${skippedMessage(engine)}`)
   const home = app === null || options === null ? null : await moveHome(terminal, app, options, flags, databases)
-  const results = home === null ? databases : [...databases, home]
-  const unreachable = databases.some(({ reached }) => !reached) || unreachableCodes.has(home?.error?.code ?? '')
+  const isLayoutDue =
+    countErrors(home === null ? [] : [home]) === 0 &&
+    (hasPartitions || databases.some(({ name, partitions }) => partitions !== undefined && homeNames.includes(name)))
+  const layout = await migrateAllPartitions(terminal, isLayoutDue ? app : null, targets, flags, databases)
+  const results = [...databases, home, layout].filter((each) => each !== null)
+  const unreachable =
+    databases.some(({ reached }) => !reached) || [home, layout].some((each) => unreachableCodes.has(each?.error?.code ?? ''))
   const errors = countErrors(results)
   const warnings = results.reduce((sum, { findings }) => sum + countByLevel(findings, 'warning'), 0)
-  terminal.printJson({ ok: errors === 0, errors, warnings, databases, skipped, ...(home === null ? {} : { home }) })
+  terminal.printJson({ ok: errors === 0, errors, warnings, databases, skipped, ...(home && { home }), ...(layout && { layout }) })
   if (chosen.length > 0) terminal.print()
   terminal.print(formatSummary(terminal, chosen.length, errors, warnings))
   return unreachable ? exitCodes.unavailable : errors > 0 ? exitCodes.failed : exitCodes.ok
@@ -91,6 +113,8 @@ async function moveHome(
 ): Promise<MoveResult | null> {
   const handle = definition.namesHome === true ? homeServerOf(options) : undefined
   if (handle === undefined || databases.some(({ reached }) => !reached)) return null
+  // Shards begin as new databases, and a home that has been divided into partitions has no file.
+  if (handle.shards !== undefined || databases.some(({ name, partitions }) => name === handle.name && partitions !== undefined)) return null
   let postponed: MoveStep['postponed'] = null
   if (countErrors(databases) > 0) postponed = { level: 'error', remedy: 'Fix the errors above, stop the app, and run headrace migrate.' }
   if (check === true) postponed = { level: 'error', remedy: 'Stop the app, and run headrace migrate without --check.' }
@@ -104,19 +128,51 @@ async function moveHome(
   return result
 }
 
+/**
+ * Returns null if there are no partitions to migrate. Without `app`, or while a shard has an error, the layout is neither
+ * created nor compared, but the partitions of the other databases are still migrated.
+ */
+async function migrateAllPartitions(
+  terminal: Terminal,
+  app: App | null,
+  targets: readonly Target[],
+  { check = false }: MigrateFlags,
+  databases: readonly MigrationResult[],
+): Promise<Pick<MigrationResult, 'error' | 'findings'> | null> {
+  const isUsable = (result: MigrationResult): boolean => countErrors([result]) === 0
+  const isComplete = app !== null && targets.length > 0 && databases.every(isUsable)
+  // Unless the app has shards, all of its handles refer to one database, which has one layout.
+  const due = isComplete
+    ? targets.filter(({ shard }, index) => shard !== undefined || index === 0)
+    : targets.filter((_, index) => databases[index]?.partitions !== undefined && isUsable(databases[index]))
+  if (due.length === 0) return null
+  const findings: Finding[] = []
+  let error: MigrationResult['error'] = null
+  try {
+    if (isComplete) findings.push(...(await migrateLayout(app.definition, due, check)))
+    for (const target of due) findings.push(...(await migratePartitions(target, app?.name, check)))
+  } catch (failure) {
+    error = describeError(failure)
+  }
+  terminal.print(`${terminal.style('bold', due[0]?.handle.name ?? '')}  ${terminal.style('dim', 'partitions')}`)
+  printFindings(terminal, error === null ? findings : [...findings, { name: 'layout', level: 'error', message: error.message }])
+  return { error, findings }
+}
+
 /** Migrates and checks one database. Home needs other privileges than the other databases, and no prepared transactions. */
 async function migrateOne(
-  handle: ParticipantHandle,
+  { handle, shard }: Target,
   connectOptions: ConnectOptions,
   { check, schema }: MigrateFlags,
   asHome: boolean,
 ): Promise<MigrationResult> {
   const onlyCheck = check === true
-  const identity = { name: handle.name, engine: handle.engine, address: addressOf(handle) }
+  const identity = { name: handle.name, engine: handle.engine, address: addressOf(handle), shard }
   let participant: Participant | null = null
   let error: MigrationResult['error'] = null
   let moved: readonly string[] = []
   let findings: readonly Finding[] = []
+  let partitions: number | undefined
   try {
     participant = await handle.connect(connectOptions)
     if (schema !== undefined) moved = await moveTables(participant, schema)
@@ -132,13 +188,19 @@ async function migrateOne(
     if (connectionError !== null) error ??= { code: 'engine-unavailable', message: connectionError }
     // If an unsupported engine made the migration fail, report the engine only once.
     else findings = found.filter(({ name, message }) => name !== 'engine' || message !== error?.message)
+    if (reached) partitions = (await layoutIn(participant))?.count
   }
   await participant?.close()
-  return { ...identity, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
+  return { ...identity, partitions, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
 }
 
 /** Moves Headrace's tables to `schema`. In PostgreSQL, the database's queue tables and lock tables are moved too. */
 async function moveTables(participant: Participant, schema: string): Promise<string[]> {
+  if ((await layoutIn(participant)) !== null)
+    throw new HeadraceError(
+      'option-invalid',
+      `--schema cannot move the tables of an app with partitions, because its layout names their schemas. Leave --schema out, and set headraceSchema to '${(participant as PostgresParticipant).systemSchema.schema}' or not at all.`,
+    )
   if (participant.engine === 'postgres')
     return (await (participant as Partial<PostgresParticipant>).move?.(schema, [sharedQueueTables, sharedLocks])) ?? []
   return (await participant.move?.(schema)) ?? []
@@ -195,9 +257,9 @@ const marks: Readonly<Record<FindingLevel, readonly ['green' | 'yellow' | 'red',
   error: ['red', '✗'],
 }
 
-function printResult(terminal: Terminal, { name, engine, address, migrated, moved, error, findings }: MigrationResult): void {
+function printResult(terminal: Terminal, { name, engine, address, shard, migrated, moved, error, findings }: MigrationResult): void {
   terminal.print(
-    `${terminal.style('bold', name)}  ${terminal.style('dim', [engine, address].filter((part) => part !== null).join(' at '))}`,
+    `${terminal.style('bold', shard === undefined ? name : `${name}, shard ${shard}`)}  ${terminal.style('dim', [engine, address].filter((part) => part !== null).join(' at '))}`,
   )
   const lines = moved.map((message): Finding => ({ level: 'ok', name: 'move', message }))
   if (error !== null) lines.push({ level: 'error', name: migrated === null ? 'check' : 'migrate', message: error.message })

@@ -27,7 +27,7 @@ interface Claim {
   readonly owner: string | null
   /** The number of prepared transaction branches that the owning deployment has left in the database. */
   readonly prepared: number
-  /** True if the owner is a home in this very database, and the app has other databases. Such a home is not lost. */
+  /** True if the owner is a home in this very database, and the app has other databases or partitions. Such a home is not lost. */
   readonly isHome: boolean
 }
 
@@ -45,14 +45,21 @@ const warning = [
 export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
   const { app, participants } = await resolveDatabases(file, flags.url)
   if (app === null) throw new CliError(exitCodes.usage, 'usage', '--release needs the app file.', 'headrace migrate app.ts --release')
+  if (participants.some(({ shards }) => shards !== undefined))
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      '--release cannot be used with shards, because each shard is its own home.',
+      'Restore a lost shard from its backup. See docs/operate/shards.md.',
+    )
   const gid = claimGidOf(app.name)
   const opened: Participant[] = []
   try {
     const claims: Claim[] = []
-    const { databases } = app.definition
+    const { databases, partitions = 1 } = app.definition
     for (const handle of selectParticipants(participants, flags.only)) {
-      const mayBeHome =
-        handle.engine === 'postgres' && databases.every(isOnServer) && otherServersOf({ databases, home: handle.name }).length > 0
+      const hasDependents = partitions > 1 || otherServersOf({ databases, home: handle.name }).length > 0
+      const mayBeHome = handle.engine === 'postgres' && databases.every(isOnServer) && hasDependents
       claims.push(await readClaim(handle, gid, mayBeHome, opened))
     }
     const withPrepared = claims.find(({ prepared }) => prepared > 0)

@@ -12,6 +12,7 @@ interface Options {
   readonly header?: HeaderFields
   readonly adminToken?: string
   readonly tenant?: string
+  readonly routingValue?: string
   readonly data?: string
 }
 
@@ -29,6 +30,10 @@ const help = `
 Each tenant has its own ids. Without --tenant, the node searches the tenant that
 the app's identify gives this request. --tenant needs an operator's access: use
 the operations port if the node has one, and the admin token or the node's user.
+
+In an app with partitions, each routing value has its own ids. Pass the value
+of the command's partitionBy field with --routing-value. Without it, every
+partition is searched.
 
 Examples:
   headrace outcomes get order.buy k1
@@ -57,6 +62,7 @@ export function addOutcomes(program: Command): void {
     .addOption(new Option('--admin-token <token>', 'the admin token that the node was started with').env('HEADRACE_ADMIN_TOKEN'))
     .option('--data <folder>', 'read this data directory instead of querying a node')
     .option('--tenant <name>', "the command's tenant")
+    .option('--routing-value <value>', "the value of the command's partitionBy field")
     .option('--json', 'print the outcome document as it is stored')
     .addHelpText('after', help)
     .action(
@@ -81,14 +87,19 @@ export function addOutcomes(program: Command): void {
     )
 }
 
-async function fetchOutcome({ url, header = {}, adminToken, tenant }: Options, command: string, id: string): Promise<OutcomeDocument> {
+async function fetchOutcome(
+  { url, header = {}, adminToken, tenant, routingValue }: Options,
+  command: string,
+  id: string,
+): Promise<OutcomeDocument> {
+  const routing = routingValue === undefined ? '' : `routingValue=${encodeURIComponent(routingValue)}`
   const asCaller = (): Promise<OutcomeDocument> =>
-    requestNodeJson({ url }, 'GET', `/outcomes/${encodeURIComponent(command)}/${encodeURIComponent(id)}`, header)
+    requestNodeJson({ url }, 'GET', `/outcomes/${encodeURIComponent(command)}/${encodeURIComponent(id)}${routing && `?${routing}`}`, header)
   const asOperator = (): Promise<OutcomeDocument> =>
     requestNodeJson(
       { url, adminToken },
       'GET',
-      `/admin/commands/outcome?${new URLSearchParams({ command, id, tenant: tenant ?? 'default' }).toString()}`,
+      `/admin/commands/outcome?${new URLSearchParams({ command, id, tenant: tenant ?? 'default' }).toString()}${routing && `&${routing}`}`,
     )
   try {
     if (Object.keys(header).length > 0) {
@@ -114,8 +125,13 @@ function orElse<T>(first: () => Promise<T>, codes: readonly string[], second: ()
   })
 }
 
-async function readLocalOutcome(dataDir: string, { tenant = 'default' }: Options, command: string, id: string): Promise<OutcomeDocument> {
-  const outcome = await localOutcome(dataDir, command, tenant, id)
+async function readLocalOutcome(
+  dataDir: string,
+  { tenant = 'default', routingValue }: Options,
+  command: string,
+  id: string,
+): Promise<OutcomeDocument> {
+  const outcome = await localOutcome(dataDir, { command, tenant, id, routingValue })
   if (outcome === null)
     throw new CliError(
       exitCodes.failed,

@@ -5,6 +5,7 @@
 import { type Command, InvalidArgumentError } from 'commander'
 import { limitTable } from '../../app/options.ts'
 import { smallResultBytes } from '../../models/outcome-storage-costs.ts'
+import { assumed } from '../../models/partition-capacity.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
@@ -20,7 +21,9 @@ at which wait times start to climb, and the availability that each additional
 database costs.
 
 HTTP and query capacity grow with the number of nodes. Command capacity does
-not, because one owner applies all commands.
+not, because one owner applies all commands. If the rate needs several owners,
+a model estimates the partitions, nodes, PostgreSQL servers and connections, and
+says what limits the rate first.
 
 Examples:
   headrace plan --rate 10000 --retention 1d
@@ -28,14 +31,15 @@ Examples:
   headrace plan run.json --rate 5000
   headrace load order.buy --input '…' --json | headrace plan -
   headrace plan --node-rate 4000 --owner-rate 15000 --rate 9000
+  headrace plan --rate 1000000 --retention 1h --cores 32
 
-Exits with code 1 if no number of nodes is enough.
+Exits with code 1 if no number of nodes is enough without partitions.
 ${exitCodesHelp}`
 
 export function addPlan(program: Command): void {
   program
     .command('plan')
-    .description('estimate the disk, memory and nodes that a command rate needs')
+    .description('estimate the disk, memory, nodes and partitions that a command rate needs')
     .argument('[run]', 'a file with the output of headrace load --json; - is stdin')
     .option('-r, --rate <n>', 'commands per second to plan for (default: the highest rate before wait times climb)', integerParser(1))
     .option('--retention <time>', 'how long outcomes are kept, such as 6h or 7d (default: 1d)', parseRetention)
@@ -46,6 +50,12 @@ export function addPlan(program: Command): void {
     )
     .option('--node-rate <n>', 'commands per second that one node can accept over HTTP; overrides the measured rate', integerParser(1))
     .option('--owner-rate <n>', 'commands per second that the owner applies; overrides the measured rate', integerParser(1))
+    .option(
+      '--server-rate <n>',
+      `commands per second that one PostgreSQL server can commit (default: ${assumed.serverPerSecond})`,
+      integerParser(1),
+    )
+    .option('--cores <n>', `cores of each node of an app with partitions (default: ${assumed.cores})`, integerParser(2))
     .option('--available <share>', 'fraction of the time that each database is available', parseFraction, 0.999)
     .option('--json', 'print the result as one JSON object')
     .addHelpText('after', help)

@@ -3,7 +3,7 @@
  * how much each additional database lowers the availability.
  *
  * Every node serves HTTP, so HTTP capacity grows with the number of nodes. Command capacity does not grow, because a
- * single owner process on one node applies all commands.
+ * single owner process on one node applies all commands. `partition-estimate.ts` plans for several owners.
  */
 import { type BatchTime, kneeRatePerSecond, predictLanes } from '../../models/batch-queueing-model.ts'
 import { successOfTry } from '../../models/transaction-success-rate.ts'
@@ -21,7 +21,7 @@ export interface Rates {
 }
 
 export interface Plan {
-  /** False if no number of nodes can handle the planned rate. */
+  /** False if no number of nodes can handle the planned rate without partitions. */
   readonly ok: boolean
   /** The planned rate, in commands or queries per second. */
   readonly rate: number

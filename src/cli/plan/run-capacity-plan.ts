@@ -4,14 +4,16 @@ import { buffer } from 'node:stream/consumers'
 import { limitTable } from '../../app/options.ts'
 import { predictLanes } from '../../models/batch-queueing-model.ts'
 import { smallResultBytes } from '../../models/outcome-storage-costs.ts'
+import { assumed, type PartitionPlan } from '../../models/partition-capacity.ts'
 import { utf8Of } from '../../std/json/encoding.ts'
-import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
+import { formatBytes, formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
 import { decodeUtf8, parseJson } from '../../std/json/parse-json.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import type { NodeDistribution } from '../load/node-distribution.ts'
 import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { nodeUtilization, type Plan, computePlan, type Rates } from './compute-capacity-plan.ts'
+import { computePartitionPlan, printPartitionPlan } from './partition-estimate.ts'
 import { printStoragePlan, type StoragePlan, computeStoragePlan } from './storage-estimate.ts'
 
 export interface PlanFlags {
@@ -21,6 +23,8 @@ export interface PlanFlags {
   readonly resultBytes?: number
   readonly nodeRate?: number
   readonly ownerRate?: number
+  readonly serverRate?: number
+  readonly cores?: number
   readonly available: number
 }
 
@@ -29,8 +33,9 @@ const monthMs = 30 * 86_400_000
 /** Runs `headrace plan`, and resolves with the exit code. */
 export async function plan(terminal: Terminal, flags: PlanFlags, file: string | null): Promise<number> {
   const { rate, nodeRate, ownerRate, retention = limitTable.outcomeRetentionMs.default, resultBytes = smallResultBytes } = flags
+  const storageAt = (perSecond: number): StoragePlan => computeStoragePlan(perSecond, retention, resultBytes)
   if (rate !== undefined && file === null && nodeRate === undefined && ownerRate === undefined)
-    return planStorageOnly(terminal, rate, computeStoragePlan(rate, retention, resultBytes))
+    return planWithoutRates(terminal, rate, flags, storageAt)
   if (file === null && (nodeRate === undefined || ownerRate === undefined))
     throw new CliError(
       exitCodes.usage,
@@ -47,25 +52,44 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
   }
   const result = computePlan(rates, rate ?? null, flags.available)
   // A workload with only queries needs no storage plan, because queries store no outcomes.
-  const storage = result.owner === null ? null : computeStoragePlan(result.rate, retention, resultBytes)
-  terminal.printJson({ ...result, room: storage })
+  const storage = result.owner === null ? null : storageAt(result.rate)
+  const partitions = computePartitionPlan(result, nodeRate ?? rates.nodePerSecond / (measured?.edges ?? 1), flags)
+  terminal.printJson({ ...result, room: storage, partitions })
   printPlan(terminal, result, flags)
   if (storage !== null) {
     printTitle(terminal, 'Disk and memory')
     printStoragePlan(terminal, storage)
   }
+  printPartitions(terminal, partitions, storageAt)
   return result.ok ? exitCodes.ok : exitCodes.failed
 }
 
-function planStorageOnly(terminal: Terminal, rate: number, storage: StoragePlan): number {
-  terminal.printJson({ ok: true, rate, room: storage })
+function planWithoutRates(terminal: Terminal, rate: number, flags: PlanFlags, storageAt: (perSecond: number) => StoragePlan): number {
+  const storage = storageAt(rate)
+  const rates = { nodePerSecond: assumed.edgePerSecond, ownerPerSecond: assumed.ownerPerSecond, batches: null }
+  const partitions = computePartitionPlan(computePlan(rates, rate, flags.available), assumed.edgePerSecond, flags)
+  terminal.printJson({ ok: true, rate, room: storage, partitions })
   terminal.print(`For ${pluralize(Math.round(rate), 'command')} a second`)
   printTitle(terminal, 'Disk and memory')
   printStoragePlan(terminal, storage)
+  printPartitions(terminal, partitions, storageAt)
   printTitle(terminal, 'Nodes')
   terminal.print('  A load run shows whether your app reaches this rate, and on how many nodes:')
   terminal.print(`  headrace load … --json | headrace plan - --rate ${rate}`)
   return exitCodes.ok
+}
+
+/** Prints nothing if one owner is enough. */
+function printPartitions(terminal: Terminal, partitions: PartitionPlan | null, storageAt: (perSecond: number) => StoragePlan): void {
+  if (partitions === null || partitions.needed === 1) return
+  printTitle(terminal, 'With partitions (a model, not a measurement)')
+  printPartitionPlan(terminal, partitions)
+  if (!partitions.ok) return
+  const { diskBytes, memoryBytes, options } = storageAt(partitions.eachPerSecond).postgres
+  terminal.print()
+  terminal.print('  The disk and memory above are for one owner, and partitions divide them.')
+  terminal.print(`  Each partition needs ${formatBytes(diskBytes)} in PostgreSQL, and ${formatBytes(memoryBytes)} of memory.`)
+  if (options.outcomesMax !== undefined) terminal.print(`  outcomesMax applies to each partition, so set it to ${options.outcomesMax}.`)
 }
 
 function printTitle(terminal: Terminal, name: string): void {
@@ -102,7 +126,7 @@ async function readLoadDocument(file: string): Promise<LoadDocument> {
   return document as LoadDocument
 }
 
-function measuredRates({ commands, reads, queue, nodes }: LoadDocument, file: string): Rates {
+function measuredRates({ commands, reads, queue, nodes }: LoadDocument, file: string): Rates & { readonly edges: number } {
   const failure = (message: string): CliError =>
     new CliError(exitCodes.failed, 'run-incomplete', message, 'Run the load again, or give --node-rate and --owner-rate.')
   if (nodes === null) throw failure(`During the load run in ${file}, a node restarted or reported nothing at /metrics.`)
@@ -112,7 +136,7 @@ function measuredRates({ commands, reads, queue, nodes }: LoadDocument, file: st
     throw failure(`The cost of HTTP is unknown: during the load run in ${file}, HTTP ran in the app's process or was idle.`)
   const units = commands > 0 ? commands : (reads?.requests ?? 0)
   const nodePerSecond = ((edges * 1_000) / requestMs) * (units / requests)
-  if (queue === null || batchMs === null || commandMs === null) return { nodePerSecond, ownerPerSecond: null, batches: null }
+  if (queue === null || batchMs === null || commandMs === null) return { edges, nodePerSecond, ownerPerSecond: null, batches: null }
   const batches = { time: { fixedMs: batchMs, commandMs }, commandsMax: queue.batchCommandsMax }
   const { capacityPerSecond } = predictLanes({
     arrivalPerSecond: 0,
@@ -121,7 +145,7 @@ function measuredRates({ commands, reads, queue, nodes }: LoadDocument, file: st
     time: batches.time,
     variation: 0,
   })
-  return { nodePerSecond, ownerPerSecond: capacityPerSecond, batches }
+  return { edges, nodePerSecond, ownerPerSecond: capacityPerSecond, batches }
 }
 
 function printPlan(
@@ -136,7 +160,7 @@ function printPlan(
   printTitle(terminal, 'Nodes')
   if (owner !== null && !ok) {
     terminal.print(`  ${terminal.style('red', 'No number of nodes is enough.')} One owner applies all commands of an app,`)
-    terminal.print(`  ${formatCount(owner.mostPerSecond)} a second at most. For more, speed up load and save or split the app.`)
+    terminal.print(`  ${formatCount(owner.mostPerSecond)} a second at most. For more, use partitions (see below).`)
   } else {
     terminal.print(`  ${terminal.style('bold', pluralize(nodes.needed, 'node'))}, plus one spare in case a node is down.`)
     terminal.print(

@@ -39,6 +39,8 @@ test('plans storage without a load run, both alone and together with the number 
   })
   expect(storage.postgres.server?.walBytesPerSecond).toBe(10_000 * (outcomeCosts.postgres.walBytes + 1_000))
   expect(onlyDocument(withNodes)).toMatchObject({ ok: true, rate: 10_000, nodes: { needed: 4 }, room: storage })
+  expect(onlyDocument(withNodes)).toMatchObject({ partitions: { needed: 2, edgesPerNode: 4, assumptions: { ownerPerSecond: 15_000 } } })
+  expect(text.stdout).toMatch(/2 +partitions, with 5,000 commands a second each/)
   expect(text.stdout).toMatch(/set outcomesMax +2600000000 /)
   expect(text.stdout.split('\n').filter((line) => line.length > 80)).toEqual([])
   expect(tooShort.stderr).toContain('at least 1s')

@@ -21,7 +21,8 @@ be stopped. If the app's files exist, the restore is refused unless you pass
 the backup is lost. Copy the files elsewhere first.
 
 A killed restore leaves either the old files or the new files, never a mix. The
-next start or the next restore finishes the interrupted work.
+next start or the next restore finishes the interrupted work. An app with
+partitions refuses to start until you have run the restore again.
 
 Examples:
   headrace restore backups/monday
@@ -42,10 +43,12 @@ export function addRestore(program: Command): void {
 }
 
 async function restore(terminal: Terminal, { data, replace }: Options, folder: string): Promise<number> {
-  const { filesOfCopy, restoreApp } = await import('../../home/sqlite/backup/restore.ts')
+  const { restoreApp } = await import('../../home/sqlite/backup/restore.ts')
+  const { homesOfCopy, restorePartitions } = await import('../../home/sqlite/backup/partitions.ts')
   requireReadableData(folder)
   requireReadable(data)
-  const files = filesOfCopy(folder, data)
+  const homes = homesOfCopy(folder, data)
+  const files = homes.flat()
   const existingFiles = files.filter(({ path }) => existsSync(path) || existsSync(`${path}-wal`)).map(({ path }) => path)
   if (existingFiles.length > 0 && replace !== true)
     throw new CliError(
@@ -54,7 +57,14 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
       `These files already exist: ${existingFiles.join(', ')}. Nothing was changed.`,
       'Copy them elsewhere and pass --replace, which deletes them. Or pass --data with another folder.',
     )
-  const { outcomes, waiting, dead, followUps = 0 } = await withCopyProgress(terminal, (onProgress) => restoreApp(files, onProgress))
+  const {
+    outcomes,
+    waiting,
+    dead,
+    followUps = 0,
+  } = await withCopyProgress(terminal, (onProgress) =>
+    homes.length === 1 ? restoreApp(files, onProgress) : restorePartitions(homes, folder, data, onProgress),
+  )
   terminal.printJson({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead, followUps })
   for (const line of formatTable(files.map(({ name, path }) => [name, path]))) terminal.print(line)
   terminal.print()

@@ -93,8 +93,8 @@ export async function resolveDatabases(
   const { app, handles, logs } = file === undefined ? { app: null, handles: [], logs: [] } : await loadHandles(file)
   const logsByName = new Map(logs.map((log) => [log.name, log]))
   const byName = new Map(handles.map((handle) => [handle.name, handle]))
-  for (const argument of urls) {
-    const { name, url } = splitUrl(argument)
+  const given = urls.map(splitUrl)
+  for (const { name, url } of given) {
     if (logFlags !== undefined && /^\s*etcd:/i.test(url)) {
       const prefix = logFlags.prefix ?? logsByName.get(name)?.prefix
       logsByName.set(name, (await import('../../transaction/etcd/decisions.ts')).etcdDecisions(name, { url, prefix }))
@@ -103,7 +103,17 @@ export async function resolveDatabases(
     const tableOptions = Object.entries(byName.get(name)?.options ?? {}).filter(
       ([option, value]) => tableOptionNames.has(option) && typeof value === 'string',
     )
-    byName.set(name, await createHandle(name, url, Object.fromEntries(tableOptions)))
+    const shards = (byName.get(name) as ParticipantHandle | undefined)?.shards
+    const shardUrls = given.flatMap((each) => (each.name === name ? [each.url] : []))
+    if (shards !== undefined && shardUrls.length !== shards.length)
+      throw new CliError(
+        exitCodes.usage,
+        'usage',
+        `The database '${name}' has ${shards.length} shards, but --url gives ${shardUrls.length}.`,
+        `Repeat --url ${name}=… for each shard, in the order of urls.`,
+      )
+    const location = shards === undefined ? {} : { url: undefined, urls: shardUrls }
+    byName.set(name, await createHandle(name, url, { ...Object.fromEntries(tableOptions), ...location }))
   }
   const all = [...byName.values()]
   const participates = (handle: DatabaseHandle): handle is ParticipantHandle => isParticipant(handle, app !== null)
@@ -184,7 +194,7 @@ function fromEnvironment(name: string, argument: string): string {
   throw new CliError(exitCodes.usage, 'usage', `The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
 }
 
-async function createHandle(name: string, url: string, tableOptions: object): Promise<ParticipantHandle> {
+async function createHandle(name: string, url: string, otherOptions: object): Promise<ParticipantHandle> {
   const engine = URL.canParse(url) ? engines[new URL(url).protocol] : undefined
   if (engine === undefined)
     throw new CliError(
@@ -193,7 +203,7 @@ async function createHandle(name: string, url: string, tableOptions: object): Pr
       `The url of '${name}' is not the URL of a database server.`,
       'It must begin with postgres:// or mysql:// (mariadb:// is the same).',
     )
-  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...tableOptions }
+  const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...otherOptions }
   if (engine === 'mysql') return (await loadDriver('mysql2', () => import('../../entries/mysql.ts'))).mysql(name, options)
   return (await loadDriver('pg', () => import('../../entries/postgres.ts'))).postgres(name, options)
 }

@@ -1,10 +1,14 @@
 /**
  * Reads dead letters and outcomes directly from the home database in a data directory. The access is read-only, and
- * works when no node is running.
+ * works when no node is running. If the app has partitions, all of their homes are read.
  */
 import { statSync } from 'node:fs'
+import { basename, dirname, join, resolve } from 'node:path'
+import { partitionOfValue } from '../../app/routing.ts'
 import type { DeadLetter, StoredOutcome } from '../../home/contract.ts'
+import { partitionFolderOf, partitionFoldersIn } from '../../home/sqlite/partition-layout.ts'
 import type { ReadOnlyHome } from '../../home/sqlite/read-only-home.ts'
+import type { CommandAddress } from '../../link/contract.ts'
 import { type DeadLetterReader, readDeadLetters } from '../../link/dead-letters/inspect.ts'
 import { scopedId } from '../../owner/outcome.ts'
 import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
@@ -20,12 +24,24 @@ interface HomeReader {
   close(): void
 }
 
+/** Reads one home, which is partition `index` of `count`. */
+type Query<Result> = (reader: HomeReader, index: number, count: number) => Result
+
 export function localDeadLetters(dataDir: string): DeadLetterReader {
+  const merge = async <Item extends { readonly position: number }>(limit: number, query: Query<Item[]>): Promise<Item[]> =>
+    (await fromEachHome(dataDir, query))
+      .flat()
+      .sort((a, b) => a.position - b.position)
+      .slice(0, limit)
   return readDeadLetters({
-    deadLetters: ({ after, limit }) => withReader(dataDir, (reader) => reader.deadLetters(after, limit)),
-    deadEvents: ({ after, limit }) => withReader(dataDir, (reader) => reader.deadEvents(after, limit)),
+    deadLetters: ({ after, limit }) => merge(limit, (reader) => reader.deadLetters(after, limit)),
+    // Each home numbers its own events, so the position of a dead event must also name its partition.
+    deadEvents: ({ after, limit }) =>
+      merge(limit, (reader, index, count) =>
+        reader.deadEvents(Math.floor((after - index) / count), limit).map((item) => ({ ...item, position: item.position * count + index })),
+      ),
     async deadLetter(position) {
-      const [found] = await withReader(dataDir, (reader) => reader.deadLetters(position - 1, 1))
+      const [found] = await merge(1, (reader) => reader.deadLetters(position - 1, 1))
       if (found?.position === position) return found
       const message = `There is no dead letter at position ${position}.`
       throw new CliError(exitCodes.failed, 'dead-letter-unknown', message, 'List them: headrace dlq ls.')
@@ -35,27 +51,48 @@ export function localDeadLetters(dataDir: string): DeadLetterReader {
 
 /**
  * Returns the command's stored outcome, or a document with the status 'pending' if the command is still waiting.
- * Returns null if the id is unknown.
+ * Returns null if the id is unknown. Throws 'data-ambiguous' if several partitions have the id, and there is no routing value.
  */
-export async function localOutcome(dataDir: string, command: string, tenant: string, id: string): Promise<unknown> {
+export async function localOutcome(dataDir: string, { command, tenant, id, routingValue }: CommandAddress): Promise<unknown> {
   const scoped = scopedId(command, tenant, id)
-  const query = (reader: HomeReader): unknown => {
+  const query: Query<unknown> = (reader, index, count) => {
+    if (routingValue !== undefined && partitionOfValue(routingValue, count) !== index) return null
     const outcome = reader.outcome(scoped)
     if (outcome !== null) return JSON.parse(outcome.body)
     const position = reader.waitingPosition(scoped)
     return position === null ? null : { id, command, status: 'pending', position }
   }
-  return withReader(dataDir, query, true)
+  const found = (await fromEachHome(dataDir, query, true)).filter((each) => each !== null)
+  if (found.length <= 1) return found[0] ?? null
+  throw new CliError(exitCodes.usage, 'data-ambiguous', `${found.length} partitions have a command with this id.`, 'Add --routing-value.')
 }
 
 /**
- * Returns the path of the SQLite file that is home. `data` is either a data directory or the file itself. Throws
- * 'data-missing' if there is no home, and 'data-ambiguous' if there are several.
+ * Returns the path of the SQLite file that is home, or the homes of all partitions in order. `data` is a data directory
+ * or a home file. One partition stands for all partitions of its app. Throws 'data-missing' if a home is missing, and
+ * 'data-ambiguous' if the directory has several apps.
  */
-export async function findHomeFile(data: string): Promise<string> {
+export async function findHomeFiles(data: string): Promise<string[]> {
+  const home = await findAnyHome(data)
+  const { readHomeSummary } = await import('../../home/sqlite/read-only-home.ts')
+  const count = readHomeSummary(home)?.partitions
+  if (count === undefined) return [home]
+  return Array.from({ length: count }, (_, index) => {
+    const path = join(partitionFolderOf(dirname(dirname(resolve(home))), index), basename(home))
+    requireReadable(path)
+    if (readHomeSummary(path)?.partitions === count) return path
+    const message = `The app has ${count} partitions, but ${path} is missing or damaged.`
+    throw new CliError(exitCodes.usage, 'data-missing', message, 'Put the file back, or restore all partitions from one backup.')
+  })
+}
+
+async function findAnyHome(data: string): Promise<string> {
   requireReadable(data)
   const { homesIn, readHomeSummary } = await import('../../home/sqlite/read-only-home.ts')
-  const [home, ...others] = homesIn(data)
+  const partitions = partitionFoldersIn(data)
+    .flatMap((folder) => homesIn(join(data, folder)))
+    .filter((path) => readHomeSummary(path)?.partitions !== undefined)
+  const [home, ...others] = [...homesIn(data), ...new Map(partitions.map((path) => [basename(path), path])).values()]
   if (home !== undefined && others.length === 0) return home
   if (home !== undefined)
     throw new CliError(
@@ -90,18 +127,23 @@ export async function findHomeFile(data: string): Promise<string> {
   )
 }
 
-async function withReader<Result>(data: string, query: (reader: HomeReader) => Result, forOutcomes = false): Promise<Result> {
+async function fromEachHome<Result>(data: string, query: Query<Result>, forOutcomes = false): Promise<Result[]> {
   requireReadable(data)
-  const reader = (await openLegacyJournal(data)) ?? (await openHomeReader(data, forOutcomes))
-  try {
-    return query(reader)
-  } finally {
-    reader.close()
+  const journal = await openLegacyJournal(data)
+  const homes = journal === null ? await findHomeFiles(data) : [data]
+  const results: Result[] = []
+  for (const [index, path] of homes.entries()) {
+    const reader = journal ?? (await openHomeReader(path, forOutcomes))
+    try {
+      results.push(query(reader, index, homes.length))
+    } finally {
+      reader.close()
+    }
   }
+  return results
 }
 
-async function openHomeReader(data: string, forOutcomes: boolean): Promise<HomeReader> {
-  const path = await findHomeFile(data)
+async function openHomeReader(path: string, forOutcomes: boolean): Promise<HomeReader> {
   const { openHomeReadOnly } = await import('../../home/sqlite/read-only-home.ts')
   const { records, close } = openHomeReadOnly(path, forOutcomes) as ReadOnlyHome
   return {

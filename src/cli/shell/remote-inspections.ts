@@ -17,5 +17,6 @@ export const remoteDeadLetters = (node: RemoteOptions): DeadLetterInspection => 
 
 export const remoteNodes = (node: RemoteOptions): NodeInspection => ({
   list: () => requestNodeJson(node, 'GET', '/admin/nodes'),
+  listPartitions: () => requestNodeJson(node, 'GET', '/admin/partitions'),
   act: (action, name) => requestNodeJson(node, 'POST', `/admin/nodes/${encodeURIComponent(name)}/${action}`),
 })

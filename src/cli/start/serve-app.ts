@@ -152,7 +152,7 @@ async function announce(
   log: FastifyBaseLogger,
 ): Promise<void> {
   const description = await link.describe()
-  const { name, commands, queries, dataDir, recovered, room: capacitySummary } = description
+  const { name, commands, queries, dataDir, recovered, room: capacitySummary, layout } = description
   // `performance.now()` counts from the start of the process, so its value is the startup time.
   const readyMs = performance.now()
   const consoleUrl = `${reachableUrl(operationsUrl ?? url)}/console/`
@@ -165,6 +165,7 @@ async function announce(
     pid: process.pid,
     dataDir,
     ...(queue === null ? {} : { queue }),
+    ...(layout === undefined ? {} : { partitions: layout.count }),
     commands,
     queries,
     // `queued` is the deprecated name of `waiting`.
@@ -189,6 +190,7 @@ async function announce(
     // The data directory does not exist if home is a PostgreSQL database.
     ...(existsSync(dataDir) ? [['data', dataDir]] : []),
     ...(queue === null ? [] : [['queue', queue]]),
+    ...(layout === undefined ? [] : [['partitions', `${layout.count} ${dim('(their owners and their load: headrace nodes)')}`]]),
     ...(recovered.waiting + recovered.redone > 0
       ? [['recovered', `${pluralize(recovered.waiting, 'waiting command')}, ${pluralize(recovered.redone, 'batch', 'batches')} finished`]]
       : []),

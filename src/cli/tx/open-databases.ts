@@ -71,6 +71,13 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, writab
       `No database is on a server. Other databases: ${others.map(({ name, engine }) => `${name} (${engine})`).join(', ') || 'none'}.`,
       'With only SQLite files, no transaction is in doubt after startup, because home decides.',
     )
+  if (handles.some(({ shards }) => shards !== undefined))
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      'An app with shards has no transactions in doubt, because each of its batches commits in one shard.',
+      "For the transactions of another program, pass its databases with --url, without the app's file.",
+    )
   const closers: (() => Promise<void>)[] = specified.logs.map((log) => async () => log.close?.())
   const close = async (): Promise<void> => {
     await Promise.allSettled(closers.map((closer) => closer()))

@@ -70,6 +70,7 @@ export class KafkaWriter implements LogWriter {
   readonly receipt: string | null
   readonly #session: Session
   readonly #topic: string
+  readonly #receiptKey: string
   readonly #coordinator: Broker
   readonly #producer: Producer
   readonly #operation: Operation
@@ -79,7 +80,9 @@ export class KafkaWriter implements LogWriter {
   #refreshedAt = performance.now()
   #batchBytesMax = batchBytesMax
 
-  static async open(session: Session, { app, topic }: WriterOptions): Promise<KafkaWriter> {
+  static async open(session: Session, { app, topic, partition }: WriterOptions): Promise<KafkaWriter> {
+    // A topic name cannot contain '#', so the name of a writer is unique.
+    const name = partition === undefined ? topic : `${topic}#${partition}`
     const receiptTopicName = receiptTopic(app)
     const described = await describeTopics(session, [topic, receiptTopicName])
     const partitions = partitionsIn(described, topic)
@@ -88,18 +91,23 @@ export class KafkaWriter implements LogWriter {
       HeadraceError.is(found) && found.code === 'topic-unknown'
         ? await makeReceiptTopic(session, receiptTopicName, partitions[0]?.replicas ?? 1)
         : (partitionsIn(described, receiptTopicName)[0] as Partition)
-    const [coordinator, producer] = await retryCall(session, () => fence(session, `${app}.${topic}`), isOneOf(coordinatorMovingErrors))
-    return new KafkaWriter(session, { topic, partitions, receipts, coordinator, producer }, await lastReceipt(session, receipts, topic))
+    const [coordinator, producer] = await retryCall(session, () => fence(session, `${app}.${name}`), isOneOf(coordinatorMovingErrors))
+    return new KafkaWriter(
+      session,
+      { topic, name, partitions, receipts, coordinator, producer },
+      await lastReceipt(session, receipts, name),
+    )
   }
 
   private constructor(
     session: Session,
-    found: { topic: string; partitions: Partition[]; receipts: Partition; coordinator: Broker; producer: Producer },
+    found: { topic: string; name: string; partitions: Partition[]; receipts: Partition; coordinator: Broker; producer: Producer },
     receipt: string | null,
   ) {
     this.receipt = receipt
     this.#session = session
     this.#topic = found.topic
+    this.#receiptKey = found.name
     this.#partitions = found.partitions
     this.#receipts = found.receipts
     this.#coordinator = found.coordinator
@@ -147,7 +155,7 @@ export class KafkaWriter implements LogWriter {
     })
     return [
       ...partitionRecords,
-      { partition: this.#receipts, outgoing: [outgoingRecordOf(null, this.#receipts, this.#topic, receipt, {})] },
+      { partition: this.#receipts, outgoing: [outgoingRecordOf(null, this.#receipts, this.#receiptKey, receipt, {})] },
     ]
   }
 

@@ -124,7 +124,7 @@ headrace_schema := coalesce(headrace_found[1], ${schemaForNew});`
     privileges === undefined
       ? ''
       : `headrace_hidden := ${hiddenTablesSql('headrace_schema', privileges)};
-if headrace_hidden is not null then ${raise(`The database ${problem} Migrate with an account that bypasses row-level security, or turn it off: ALTER TABLE … DISABLE ROW LEVEL SECURITY.`, 'headrace_hidden')} end if;
+if headrace_hidden is not null then ${raise(`The database ${problem} Migrate with an account that bypasses row-level security, or turn it off: ALTER TABLE ... DISABLE ROW LEVEL SECURITY.`, 'headrace_hidden')} end if;
 `
   return {
     declare: `

@@ -4,10 +4,11 @@
  */
 import type { PoolConfig } from 'pg'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { missingUrlError } from '../sql/database-options.ts'
 import { Connections } from './connections.ts'
-import { type ResolvedOptions, resolveOptions, type PostgresOptions, redactOptions } from './options.ts'
+import { type ResolvedOptions, resolveOptions, type PostgresOptions, redactOptions, shardOptionsOf } from './options.ts'
 import { PostgresParticipant } from './participant.ts'
 import { sessionSettingsSql } from './session-settings.ts'
 import { columnTypes } from './methods/values.ts'
@@ -25,18 +26,25 @@ const auxiliaryMax = 2
  */
 export function postgres<const Name extends string>(name: Name, options: PostgresOptions): ParticipantHandle<Name> {
   const resolved = resolveOptions(name, options)
+  const shards = options.urls === undefined ? undefined : shardOptionsOf(name, options).map((shard) => postgres(name, shard))
   return Object.freeze({
     kind: 'database',
     name,
     engine: 'postgres',
     options: redactOptions(options),
     tableCatalog,
-    connect: (connectOptions: ConnectOptions = {}) => connect(name, resolved, connectOptions),
+    ...(shards !== undefined && { shards }),
+    connect: (connectOptions: ConnectOptions = {}) => (shards === undefined ? connect(name, resolved, connectOptions) : refuseShards(name)),
   })
 }
 
-async function connect(name: string, resolved: ResolvedOptions, { branchesMax, idleMsMin = 0, app }: ConnectOptions): Promise<Participant> {
-  const options = { ...resolved, app, idleTimeoutMs: Math.max(resolved.idleTimeoutMs, idleMsMin) }
+async function refuseShards(name: string): Promise<never> {
+  throw new HeadraceError('option-invalid', `PostgreSQL '${name}' has urls, which only an app with partitions can use. Use url here.`)
+}
+
+async function connect(name: string, resolved: ResolvedOptions, connectOptions: ConnectOptions): Promise<Participant> {
+  const { branchesMax, idleMsMin = 0, app, homeSchema = resolved.headraceSchema } = connectOptions
+  const options = { ...resolved, app, headraceSchema: homeSchema, idleTimeoutMs: Math.max(resolved.idleTimeoutMs, idleMsMin) }
   const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const common = { name, connectTimeoutMs, types: columnTypes, statementsMax: options.preparedStatementsMax }
   if (pool !== undefined)

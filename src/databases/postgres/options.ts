@@ -14,6 +14,11 @@ export interface PostgresOptions {
    * database is opened, so a test can import the app without setting the URL.
    */
   readonly url?: string | undefined
+  /**
+   * The URLs of the shards, to use instead of `url`: one database for each partition of the app, on any servers. The
+   * number and the order of the shards are fixed once the app has data.
+   */
+  readonly urls?: readonly string[] | undefined
   /** Your own `pg` pool, to use instead of `url`. Headrace does not close this pool. */
   readonly pool?: Pool | undefined
   /**
@@ -83,7 +88,7 @@ export interface ResolvedOptions extends Bounds {
   readonly pipeline: boolean
 }
 
-const optionNames = ['url', 'pool', 'schema', 'headraceSchema', 'isolation', 'pipeline', ...Object.keys(bounds)]
+const optionNames = ['url', 'urls', 'pool', 'schema', 'headraceSchema', 'isolation', 'pipeline', ...Object.keys(bounds)]
 const managedPoolOptions = ['poolMax', 'readersMax', 'pipeline'] as const
 const isolations = ['read committed', 'repeatable read', 'serializable']
 
@@ -114,9 +119,29 @@ export function resolveOptions(name: string, options: PostgresOptions): Resolved
   return { ...(Object.fromEntries(numbers) as Bounds), settings, pool, schema, headraceSchema, isolation, pipeline }
 }
 
+/** The maximum number of shards. Each shard is one partition. */
+const shardsMax = 256
+
+/** Returns the options of each shard. Throws 'option-invalid'. */
+export function shardOptionsOf(name: string, { urls, ...common }: PostgresOptions): PostgresOptions[] {
+  const refuse = (problem: string): never => {
+    throw new HeadraceError('option-invalid', `The urls of PostgreSQL '${name}' ${problem}`)
+  }
+  if (common.url !== undefined || common.pool !== undefined) refuse('replace url and pool. Specify only one of the three.')
+  if (!Array.isArray(urls) || urls.length < 2 || urls.length > shardsMax)
+    refuse(`must be a list of 2 to ${shardsMax} URLs. For one database, use url.`)
+  return (urls as readonly string[]).map((url, index, all) => {
+    if (url !== undefined && !isPostgresUrl(url))
+      refuse(`are not valid at index ${index}: use postgres://user:password@host:port/database.`)
+    if (url !== undefined && all.indexOf(url) < index)
+      refuse(`name the same database twice, at index ${all.indexOf(url)} and ${index}. Give each shard a database of its own.`)
+    return { ...common, url }
+  })
+}
+
 /** Returns a copy of the options that is safe to display, with the password in the URL redacted. */
 export function redactOptions(options: PostgresOptions): Readonly<Record<string, unknown>> {
-  const { url, ...others } = options
-  if (url === undefined) return Object.freeze(others)
-  return Object.freeze({ url: redactUrl(url), ...others })
+  const { url, urls, ...others } = options
+  if (urls !== undefined) return Object.freeze({ urls: urls.map((each) => each && redactUrl(each)), ...others })
+  return Object.freeze(url === undefined ? others : { url: redactUrl(url), ...others })
 }

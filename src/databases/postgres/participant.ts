@@ -62,6 +62,7 @@ import {
   migrationLockSql,
   type MigrationOptions,
   migrationSql,
+  partitionScript,
   systemTables,
   systemTablesFor,
   stepsScript,
@@ -366,6 +367,12 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       throw new HeadraceError('tables-outdated', `PostgreSQL '${this.name}' ${homeStepsProblem} ${homeStepsRemedy}`, { cause: error })
     }
     this.systemSchema.invalidate()
+  }
+
+  /** Creates or upgrades the tables of a partition's home. This participant's own tables must exist, and must have been used. */
+  migratePartition(schema: string): Promise<void> {
+    const script = partitionScript(schema, this.systemSchema.schema, migrationLockWaitMs)
+    return this.#runMigration((connection) => connection.script(script, 'call', migrationMsMax))
   }
 
   /**

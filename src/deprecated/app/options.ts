@@ -26,7 +26,7 @@ export const oldLimits = {
   windowCommandsMax: { now: 'memoryCommandsMax' },
   partitions: {
     now: 'queuePartitions',
-    idle: 'only a command queue has partitions. If the app has a command queue, the value is used as queuePartitions',
+    idle: 'it partitions the app only in defineApp, together with partitionBy. If the app has a command queue, the value is used as queuePartitions',
   },
   lanes: { idle: 'one loop applies all batches' },
 } as const satisfies OldOptions & Record<keyof OldLimits, unknown>

@@ -127,3 +127,13 @@ describe('the throttle of an edge whose owner refuses commands', () => {
     expect(await registry.metrics()).toContain(`headrace_http_refusals_total{command="buy",answer="queue-slow"} ${10_000 - seen}`)
   })
 })
+
+test('the overload of one partition throttles no command, because the next one may be for another partition', () => {
+  const { throttle } = edge()
+  const refusal = new HeadraceError('queue-slow', 'Too many.', { details: { partition: 1 } })
+  const refused = Array.from({ length: 500 }, () => {
+    throttle.recordResult('buy', 'ann', refusal)
+    return throttle.checkRefusal('buy', 'ann')
+  })
+  expect(refused.filter((each) => each !== null)).toEqual([])
+})

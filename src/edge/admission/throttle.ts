@@ -113,7 +113,9 @@ export class Throttle {
    * command. `error` is null if the owner accepted the command.
    */
   recordResult(command: string, tenant: string, error: HeadraceError | null): void {
-    if (error === null || !overloadCodes.has(error.code) || narrowLimits.has(error.details?.['of'])) {
+    // The overload of one partition says nothing about the commands for the other partitions.
+    const isNarrow = narrowLimits.has(error?.details?.['of']) || error?.details?.['partition'] !== undefined
+    if (error === null || !overloadCodes.has(error.code) || isNarrow) {
       if (this.#credits.size === 0) return
       for (const name of creditKeys(command, tenant)) {
         const credit = this.#credits.get(name)

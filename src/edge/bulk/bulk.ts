@@ -125,7 +125,10 @@ class Line implements Caller {
   }
 
   kept(): void {
-    this.#response.settle(this, pendingDocument(this.#response.command, this.id ?? ''))
+    this.#response.settle(
+      this,
+      pendingDocument({ command: this.#response.command, id: this.id ?? '', routingValue: this.handle?.routingValue }),
+    )
   }
 
   refused(error: HeadraceError): void {

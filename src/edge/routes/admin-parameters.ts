@@ -1,4 +1,4 @@
-/** Parses the path and query parameters of the admin routes. Each function throws 'parameter-invalid'. */
+/** Parses the path and query parameters of the admin routes, and of GET /outcomes. Each function throws 'parameter-invalid'. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 export type QueryParameters = Readonly<Record<string, unknown>>

@@ -23,6 +23,7 @@
  *   GET  /admin/nodes
  *   POST /admin/nodes/:name/drain
  *   POST /admin/nodes/:name/resume
+ *   GET  /admin/partitions                          the owner and the load of each partition
  *
  * `admin/access-control.ts` decides which requests may use these routes.
  */
@@ -100,6 +101,7 @@ export function addAdminRoutes(fastify: FastifyInstance, { link, pluginPrefix, c
   const nodes = inspectNodes(operations)
   const headerBytesMax = (callers as { readonly maxHeaderSize?: number }).maxHeaderSize || maxHeaderSize
   fastify.get('/nodes', async () => ({ ...(await nodes.list()), pluginPrefix, headerBytesMax }))
+  fastify.get('/partitions', () => nodes.listPartitions())
   for (const action of ['drain', 'resume'] as const)
     fastify.post<{ Params: { name: string } }>(`/nodes/:name/${action}`, ({ params }) => nodes.act(action, params.name))
 }

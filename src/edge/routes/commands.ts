@@ -73,6 +73,7 @@ class CommandResponder implements Caller {
   readonly #preference: Preference
   #timer: NodeJS.Timeout | undefined
   #cancelPersistTimeout: (() => void) | undefined
+  #routingValue: string | undefined
   #hasResponded = false
 
   constructor(edge: Edge, reply: Reply, address: CommandAddress, preference: Preference) {
@@ -108,6 +109,7 @@ class CommandResponder implements Caller {
 
   #persist(handle: Taken): void {
     this.#cancelPersistTimeout = ioTimeout(this.#edge.limits.keepMsMax, () => this.refused(new HeadraceError('outcome-unknown')))
+    this.#routingValue = handle.routingValue
     handle.keep()
   }
 
@@ -118,9 +120,9 @@ class CommandResponder implements Caller {
 
   kept(): void {
     if (!this.#beginResponse()) return
-    const { command, id } = this.#address
-    this.#reply.header('location', outcomePath(resolvePrefix(this.#edge.prefix, this.#reply.request.url, 2), command, id))
-    this.#reply.send(preparePendingReply(this.#reply, command, id))
+    const pending = { ...this.#address, routingValue: this.#routingValue }
+    this.#reply.header('location', outcomePath(resolvePrefix(this.#edge.prefix, this.#reply.request.url, 2), pending))
+    this.#reply.send(preparePendingReply(this.#reply, pending))
   }
 
   refused(error: HeadraceError): void {

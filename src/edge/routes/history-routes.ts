@@ -3,7 +3,7 @@
  *
  *   GET /admin/commands?command=…&id=…&key=…&tenant=…&status=…&before=…&limit=100
  *   GET /admin/commands/story?ref=…
- *   GET /admin/commands/outcome?command=…&id=…&tenant=default      what GET /outcomes returns to a caller of that tenant
+ *   GET /admin/commands/outcome?command=…&id=…&tenant=default&routingValue=…   what GET /outcomes returns to a caller of that tenant
  *   GET /admin/activity?after=0
  */
 import type { FastifyPluginAsync } from 'fastify'
@@ -30,7 +30,12 @@ export const historyRoutes: FastifyPluginAsync<{ readonly link: Link }> = async 
   )
   fastify.get<{ Querystring: QueryParameters }>('/commands/story', async ({ query }) => operations.commandStory(requiredText(query, 'ref')))
   fastify.get<{ Querystring: QueryParameters }>('/commands/outcome', async ({ query }, reply) => {
-    const address = { command: requiredText(query, 'command'), tenant: textOf(query, 'tenant') ?? 'default', id: requiredText(query, 'id') }
+    const address = {
+      command: requiredText(query, 'command'),
+      tenant: textOf(query, 'tenant') ?? 'default',
+      id: requiredText(query, 'id'),
+      routingValue: textOf(query, 'routingValue'),
+    }
     const outcome = await link.outcome(address)
     if (outcome.state === 'unknown') throw missingOutcomeError(address)
     if (outcome.state === 'done') return reply.type('application/json').send(outcome.body)

@@ -1,8 +1,9 @@
-/** Handles GET /outcomes/:command/:id. Responds with the stored outcome, or reports that the command is still pending. */
+/** Handles GET /outcomes/:command/:id?routingValue=…. Responds with the stored outcome, or reports that the command is still pending. */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
 import type { CommandAddress } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { type QueryParameters, textOf } from './admin-parameters.ts'
 import { prepareOutcomeReply, preparePendingReply } from './responses.ts'
 import type { Edge } from '../edge.ts'
 import { lastEventWasOutcome, openOutcomeStream, retryEventBody, wantsEvents } from './server-sent-events.ts'
@@ -18,24 +19,29 @@ export function missingOutcomeError({ command, tenant, id }: CommandAddress): He
 }
 
 export function getOutcome(edge: Edge) {
-  return async (request: FastifyRequest<{ Params: { command: string; '*': string } }>, reply: FastifyReply): Promise<unknown> => {
+  return async (
+    request: FastifyRequest<{ Params: { command: string; '*': string }; Querystring: QueryParameters }>,
+    reply: FastifyReply,
+  ): Promise<unknown> => {
     const { headers } = request.raw
     const { command } = request.params
     const id = checkId(request.params['*'])
+    const routingValue = textOf(request.query, 'routingValue')
     reply.header('cache-control', 'no-store').header('vary', 'accept')
     const asEvents = request.method === 'GET' && wantsEvents(headers.accept)
     try {
       const { tenant } = await edge.identities.identify(request)
       refuseNamedTenant(headers['headrace-tenant'], edge.link)
-      const outcome = await edge.link.outcome({ command, tenant, id })
-      if (outcome.state === 'unknown') throw missingOutcomeError({ command, tenant, id })
+      const address = { command, tenant, id, routingValue }
+      const outcome = await edge.link.outcome(address)
+      if (outcome.state === 'unknown') throw missingOutcomeError(address)
       if (asEvents) {
         if (lastEventWasOutcome(headers['last-event-id'])) return await reply.code(204).send()
-        return openOutcomeStream(edge, reply, { command, tenant, id }, outcome)
+        return openOutcomeStream(edge, reply, address, outcome)
       }
       if (outcome.state === 'done') return prepareOutcomeReply(reply, outcome, 200)
       reply.header('retry-after', '1')
-      return preparePendingReply(reply, command, id)
+      return preparePendingReply(reply, address)
     } catch (cause) {
       const error = asHeadraceError(cause)
       // Report 'streams-full' as an HTTP error instead of inside the event stream, because clients rely on getting 429 when

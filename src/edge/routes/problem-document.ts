@@ -54,6 +54,7 @@ const expectedServerErrorCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'key-blocked',
   'stopping',
   'not-ready',
+  'partition-unavailable',
   'app-not-started',
   'outcome-unknown',
 ])

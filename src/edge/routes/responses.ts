@@ -1,12 +1,15 @@
 /** Builds the two kinds of response about a command: its outcome, or the notice that the command is still pending. */
-import type { Settled } from '../../link/contract.ts'
+import type { CommandAddress, Settled } from '../../link/contract.ts'
 import type { Reply } from './request-reply-types.ts'
 
 export const jsonMediaType = 'application/json; charset=utf-8'
 
-/** Returns the URL path of a command's outcome. The path includes the command name, because an id is unique only per tenant and command. */
-export function outcomePath(prefix: string, command: string, id: string): string {
-  return `${prefix}/outcomes/${command}/${encodeURIComponent(id)}`
+type PendingCommand = Omit<CommandAddress, 'tenant'>
+
+/** Returns the URL of a command's outcome. An id is unique only per tenant, command and routing value, so the URL has the last two. */
+export function outcomePath(prefix: string, { command, id, routingValue }: PendingCommand): string {
+  const query = routingValue === undefined ? '' : `?routingValue=${encodeURIComponent(routingValue)}`
+  return `${prefix}/outcomes/${command}/${encodeURIComponent(id)}${query}`
 }
 
 /** Sets the status and headers for an outcome, and returns the stored outcome unchanged as the response body. */
@@ -15,11 +18,11 @@ export function prepareOutcomeReply(reply: Reply, outcome: Settled, httpStatus: 
   return outcome.body
 }
 
-export function pendingDocument(command: string, id: string): string {
-  return JSON.stringify({ id, command, status: 'pending' })
+export function pendingDocument({ command, id, routingValue }: PendingCommand): string {
+  return JSON.stringify({ id, command, status: 'pending', routingValue })
 }
 
-export function preparePendingReply(reply: Reply, command: string, id: string): string {
+export function preparePendingReply(reply: Reply, pending: PendingCommand): string {
   reply.code(202).header('content-type', jsonMediaType).header('headrace-status', 'pending')
-  return pendingDocument(command, id)
+  return pendingDocument(pending)
 }

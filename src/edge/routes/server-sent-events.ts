@@ -101,7 +101,7 @@ class OutcomeEventStream extends Readable {
   }
 
   #finishAsPending(): void {
-    this.#finish('pending', pendingDocument(this.#address.command, this.#address.id))
+    this.#finish('pending', pendingDocument(this.#address))
   }
 
   #finish(event: 'outcome' | 'pending' | 'problem', data: string): void {

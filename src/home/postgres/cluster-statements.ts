@@ -3,6 +3,7 @@ import type { Row } from '../../databases/contract.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ClusterState, NodeInfo, NodeRow, Ownership, ObservedBatch, ServerBatch, Invalidations } from '../cluster-contract.ts'
+import { sealedOwner } from '../partition-contract.ts'
 import { invalidationSlots } from './statements.ts'
 
 const query = (text: string, ...values: readonly (string | number | boolean)[]): PipelineStatement => ({
@@ -102,9 +103,34 @@ export const connectionsLeft = (): PipelineStatement =>
   (select nullif(rolconnlimit, -1) from pg_roles where rolname = session_user) - count(*) filter (where usename = session_user)
 ) as free from pg_stat_activity where datid is not null and usesysid is not null`)
 
+/** The name of the row in the node table that holds back home's owner. No node can have this name. */
+const holdName = '(hold)'
+/** A hold ends by itself if it is not renewed for this long, in milliseconds. */
+export const holdMsMax = 4_000
+
+/** Starts or renews the hold. Earlier releases take the row for a node that cannot become the owner. */
+export const renewHold = (): PipelineStatement =>
+  query(
+    `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ($1, '', 0, 1, clock_timestamp(), true, $2)
+on conflict (name) do update set beat_at = excluded.beat_at returning 1`,
+    holdName,
+    JSON.stringify({ commands: [], fit: false }),
+  )
+
+export const endHold = (): PipelineStatement => leave(holdName, '')
+
+/** Selects the nodes that have sent a heartbeat within the last `ms` milliseconds. */
+export const liveNodes = (ms: number): PipelineStatement =>
+  query(
+    'select name, about from headrace.headrace_node where name <> $1 and extract(epoch from clock_timestamp() - beat_at) * 1000 < $2::int',
+    holdName,
+    ms,
+  )
+
 export function clusterStateIn(rows: readonly Row[]): ClusterState {
   const [first = {}] = rows
-  const nodeRows = rows.filter(({ name }) => name !== null)
+  const nodeRows = rows.filter(({ name }) => name !== null && name !== holdName)
+  const isHeld = rows.some((row) => row['name'] === holdName && Math.abs(Number(row['silent_ms'])) < holdMsMax)
   const ownerRow = nodeRows.find(({ name }) => name === first['node'])
   return {
     ownership: (first['owner'] ?? null) === null ? null : ownershipIn(first, ownerRow),
@@ -112,6 +138,7 @@ export function clusterStateIn(rows: readonly Row[]): ClusterState {
     server: String(first['server']),
     secret: String(first['secret'] ?? ''),
     nodes: nodeRows.map(nodeIn).sort((a, b) => a.joined - b.joined),
+    ...(isHeld && { isHeld }),
   }
 }
 
@@ -199,15 +226,17 @@ const termOf = ({ owner, epoch }: Row): string => `${String(owner).split(' ')[0]
 /**
  * Reads home's last batch, the cache keys that were invalidated after batch `since`, and the cache keys of the
  * unfinished batches, from a single snapshot. Only one of the rows has the keys of the unfinished batches.
+ *
+ * Until home's table is analysed, the planner expects it to have many rows. Without the limit, the server would then
+ * JIT-compile the statement on every execution, which takes 200 ms.
  */
 export const invalidatedSince = (since: number): PipelineStatement =>
   query(
     `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys,
   (select keys from headrace.headrace_stale where place = -1 and coalesce(later.n, home.batch) = home.batch) as unfinished
-from headrace.headrace_home as home
+from (select owner, epoch, batch from headrace.headrace_home where one limit 1) as home
 left join generate_series(greatest($1::bigint + 1, home.batch - ${invalidationSlots - 1}), home.batch) as later (n) on true
-left join headrace.headrace_stale as stale on stale.place = later.n % ${invalidationSlots} and stale.batch = later.n
-where home.one`,
+left join headrace.headrace_stale as stale on stale.place = later.n % ${invalidationSlots} and stale.batch = later.n`,
     since,
   )
 
@@ -220,6 +249,8 @@ export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | nul
       'The PostgreSQL server that hosts home is a standby, and may not have the last writes yet.',
     )
   const seen = { server: String(home['server']), term: termOf(home), batch: Number(home['batch']) }
+  // Other homes have replaced a sealed home, and their invalidations are not recorded here.
+  if (home['owner'] === sealedOwner) return { seen, keys: null }
   const continues = since?.server === seen.server && [seen.term, String(home['owner']).split(' ')[1]].includes(since.term)
   // Invalidate the whole cache, for one of two reasons. A database server or an owner has failed, so batches that the cache saw
   // may be lost. Or so many batches have committed since the last check that their invalidations are no longer stored.

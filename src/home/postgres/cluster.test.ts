@@ -12,6 +12,7 @@ import { entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import type { NodeInfo, SharedHome } from '../cluster-contract.ts'
 import { shareHome } from '../open.ts'
+import { invalidatedSince } from './cluster-statements.ts'
 
 const missing = serverMissing('postgres')
 const about: NodeInfo = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
@@ -292,4 +293,15 @@ it.skipIf(missing !== null)(`a node discards a read-only session, and resumes it
   await expect.poll(heartbeatResult).toMatch(/read-only/)
   await admin.query(`alter database ${database} reset default_transaction_read_only`)
   expect(await heartbeatResult()).toBe('a heartbeat')
+})
+
+it.skipIf(missing !== null)(`the invalidations of a home without statistics are read without JIT${skipSuffix(missing)}`, async () => {
+  const url = await newDatabase('postgres')
+  await newHome(url)
+  const client = new pg.Client(url)
+  onTestFinished(() => client.end())
+  await client.connect()
+  const { rows } = await client.query(`explain (format json) ${invalidatedSince(0).text}`, [0])
+  // 100,000 is the default of `jit_above_cost`.
+  expect(rows[0]['QUERY PLAN'][0].Plan['Total Cost']).toBeLessThan(100_000)
 })

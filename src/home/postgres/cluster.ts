@@ -17,6 +17,7 @@ import type { PostgresConnection } from '../../connections/postgres/connection.t
 import { sqlState } from '../../connections/postgres/errors.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
+import { inHomeSchema } from '../../databases/postgres/system-tables/schema.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -274,6 +275,14 @@ class PostgresCluster implements SharedHome {
     // unknown, so clear the whole cache.
     this.#pendingFlush = { by: invalidations.seen, of: home, upTo: last }
     return { ...invalidations, keys: null }
+  }
+
+  async invalidatedInPartitions(since: ReadonlyMap<string, ObservedBatch | null>): Promise<Invalidations[]> {
+    const homes = [...since]
+    const results = await this.#participant.query(
+      homes.map(([schema, known]) => inHomeSchema(schema, sql.invalidatedSince(known?.batch ?? 0))),
+    )
+    return homes.map(([, known], index) => sql.invalidationsIn(results[index]?.rows ?? [], known))
   }
 
   close(): Promise<void> {

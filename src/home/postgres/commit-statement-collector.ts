@@ -54,7 +54,7 @@ export class CommitChanges {
     if (positions !== undefined) this.#add(sql.savePositions(positions))
   }
 
-  changeFollowUps({ deleteNumbers, deleteNames, insert, schedules, allowsPerform }: FollowUpChanges): void {
+  changeFollowUps({ deleteNumbers, deleteNames, insert, schedules, positions, allowsPerform }: FollowUpChanges): void {
     const countDeleted = ({ rowCount }: Result): void => {
       this.#counts.followUps -= rowCount ?? 0
     }
@@ -66,6 +66,7 @@ export class CommitChanges {
       })
     }
     if (schedules !== undefined) this.#add(followUpSql.saveSchedules(schedules))
+    if (positions !== undefined) this.#add(sql.savePositions(positions))
     if (allowsPerform === true) this.#add(followUpSql.saveLocation())
   }
 

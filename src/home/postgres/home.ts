@@ -69,6 +69,7 @@ import { writePages } from './saved-id-fingerprints.ts'
 import { lockTableForWrite } from './outcome-statements.ts'
 import { type RunQuery, outcomesOf, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './id-fingerprint-loader.ts'
+import { type SealedHome, SealedOutcomes } from './sealed-outcomes.ts'
 import * as sql from './statements.ts'
 import { outcomeCountOf } from './table-rotation.ts'
 import { UnfinishedBatches } from './unfinished-batches.ts'
@@ -100,6 +101,7 @@ export interface StartState {
   readonly interrupted: boolean
   readonly lastAttempted: Entry | null
   readonly unfinished: readonly sql.UnfinishedBatch[]
+  readonly sealed: readonly SealedHome[]
 }
 
 export class PostgresHome implements DecidingHome {
@@ -122,12 +124,13 @@ export class PostgresHome implements DecidingHome {
   readonly #writeLock = new Semaphore(1)
   readonly #lifetime = new Lifetime(homeClosedError)
   readonly #outcomes: PostgresOutcomes
+  readonly #sealed: SealedOutcomes
   readonly #expiry: OutcomeExpiry
   readonly #unfinished: UnfinishedBatches
   readonly #runQuery: RunQuery = (parts) => this.#read(...parts)
   #batch: DecidingBatch | null = null
 
-  constructor({ participant, identity, lock, writer, interrupted, lastAttempted, unfinished }: StartState, options: HomeOptions) {
+  constructor({ participant, identity, lock, writer, interrupted, lastAttempted, unfinished, sealed }: StartState, options: HomeOptions) {
     const { app, databases, outcomeRetentionMs: retentionMs, statementTimeoutMs } = options
     this.identity = identity
     this.epoch = writer.row.epoch * serverEpochsPerEpoch + randomInt(serverEpochsPerEpoch)
@@ -153,6 +156,8 @@ export class PostgresHome implements DecidingHome {
     this.#expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
     const source = { app, identity, participant, writer, lifetime }
     detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(new Promise(setImmediate)))))
+    this.#sealed = new SealedOutcomes(source, sealed, retentionMs)
+    detach(this.#runInBackground(this.#sealed.load()))
     lifetime.every(pagesEveryMs, 'idle', () => this.#runInBackground(writePages({ ...source, outcomes, write })))
     this.#unfinished = new UnfinishedBatches(unfinished)
     lifetime.onClose(() => this.#unfinished.close())
@@ -225,7 +230,7 @@ export class PostgresHome implements DecidingHome {
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), 0)
     const known = await this.#write(async (changes) => {
       const ids = entries.map(({ id }) => id)
-      const outcomes = await this.#outcomes.find(ids, this.#runQuery)
+      const outcomes = await this.#findOutcomes(ids, this.#runQuery)
       const [waiting] = await this.#read(sql.knownAmong(ids))
       const known = sql.knownIn(waiting)
       const sorted = splitNewAndKnown(entries, { decided: (id) => outcomes.get(id), waiting: (id) => known.get(id) })
@@ -324,15 +329,21 @@ export class PostgresHome implements DecidingHome {
       if (first.length > 2) waiting = results[2] ?? []
       return results.slice(first.length)
     }
-    const outcomes = await this.#outcomes.find(ids, runQuery)
+    const outcomes = await this.#findOutcomes(ids, runQuery)
     if (mayDefer && pendingParts.length === 2) branch.deferStatements(pendingParts)
     else if (pendingParts.length > 0) await runQuery([])
     return { outcomes, waiting: new Map([...sql.knownIn(waiting)].map(([id, { position: _, ...known }]) => [id, known])) }
   }
 
+  /** Finds outcomes in this home, and in the sealed homes that it has replaced. */
+  #findOutcomes(ids: readonly string[], runQuery: RunQuery): Promise<Map<string, StoredOutcome>> {
+    if (this.#sealed.isEmpty) return this.#outcomes.find(ids, runQuery)
+    return this.#sealed.find(ids, runQuery).then(async (old) => new Map([...old, ...(await this.#outcomes.find(ids, runQuery))]))
+  }
+
   async outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>> {
     this.#writer.throwIfFailed()
-    return this.#outcomes.find(ids, this.#runQuery)
+    return this.#findOutcomes(ids, this.#runQuery)
   }
 
   async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
@@ -483,6 +494,7 @@ export class PostgresHome implements DecidingHome {
   }
 
   prune(): Promise<number> {
+    this.#sealed.expire()
     return zeroIfClosed(this.#expiry.step())
   }
 

@@ -39,9 +39,15 @@ export interface LocatorSource {
   readonly lifetime: Lifetime
 }
 
+/** The home whose fingerprints are loaded. It may be a sealed home, which has no writer of its own. */
+interface ReadSource extends Pick<LocatorSource, 'app' | 'identity' | 'lifetime'> {
+  readonly participant: Pick<PostgresParticipant, 'name' | 'query'>
+  readonly writer: { readonly row: Pick<FencedWriter['row'], 'owner' | 'rotation'>; readonly hasFailed: boolean }
+}
+
 /** Retries `call` until it succeeds, or until home is closed or has failed. `problem` is the warning to log if the failures persist. */
 export function retryUntilClosed<T>(
-  { app, writer, lifetime }: Pick<LocatorSource, 'app' | 'writer' | 'lifetime'>,
+  { app, writer, lifetime }: Pick<ReadSource, 'app' | 'writer' | 'lifetime'>,
   problem: string,
   call: () => Promise<T>,
 ): Promise<T> {
@@ -58,7 +64,7 @@ export function retryUntilClosed<T>(
  * Returns a function that loads the fingerprints (short hashes) of the command ids in one segment of an outcome table.
  * That function rejects only if home is closed or has failed.
  */
-export function locatorReader(source: LocatorSource): ReadLocators {
+export function locatorReader(source: ReadSource): ReadLocators {
   const { identity, participant, writer, lifetime } = source
   let limit = locatorsMin
 

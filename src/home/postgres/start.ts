@@ -20,6 +20,7 @@ import { countWaiting, FencedWriter, type FencedWriterDependencies } from './fen
 import { type StartState, PostgresHome } from './home.ts'
 import { lockOwnerHeartbeat } from './cluster-statements.ts'
 import { listFollowUps } from './follow-up-statements.ts'
+import { readSealedHomes } from './sealed-outcomes.ts'
 import * as sql from './statements.ts'
 import { initialRotation, parseRotation } from './table-rotation.ts'
 
@@ -82,7 +83,7 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
  */
 export async function prepareHomeDatabase(
   participant: PostgresParticipant,
-  options: Pick<HomeOptions, 'app' | 'queue' | 'databaseWaitMs'>,
+  options: Pick<HomeOptions, 'app' | 'queue' | 'isRoot' | 'databaseWaitMs'>,
 ): Promise<void> {
   await checkPrerequisites(participant, options.app, async () => void (await participant.query([sql.oldestCommand()])), true)
   if (!(await participant.hasPendingSteps())) return
@@ -90,15 +91,32 @@ export async function prepareHomeDatabase(
   await participant.applyPendingSteps(options.databaseWaitMs)
 }
 
-/** Throws 'database-claimed' if home belongs to another app. Throws 'queue-differs' if home records a different command queue. */
-export function refuseOtherHome(name: string, row: Row | undefined, { app, queue }: Pick<HomeOptions, 'app' | 'queue'>): void {
+/**
+ * Returns the app name that a sealed home records. Every release refuses the home of another app, and quotes the name.
+ * The text is stored, so it must never change.
+ */
+export const sealedAppName = (app: string): string => `${app} (sealed: the app has partitions, which need a later release)`
+
+/**
+ * Throws 'database-claimed' if home belongs to another app, 'home-sealed' if partitions have replaced it, and
+ * 'queue-differs' if it records a different command queue.
+ */
+export function refuseOtherHome(name: string, row: Row | undefined, options: Pick<HomeOptions, 'app' | 'queue' | 'isRoot'>): void {
+  const { app, queue, isRoot = false } = options
   const where = `PostgreSQL '${name}'`
-  if (row !== undefined && row['app'] !== app)
+  if (row?.['app'] === sealedAppName(app)) {
+    if (isRoot) return
+    const message = `The app '${app}' has partitions in ${where}. Start a version that has partitions and partitionBy. If the database is a shard, list it in urls.`
+    throw new HeadraceError('home-sealed', message, { details: { database: name } })
+  }
+  if (row !== undefined && row['app'] !== app) {
+    const [other] = String(row['app']).split(' ')
     throw new HeadraceError(
       'database-claimed',
-      `${where} is the home of the app '${row['app']}'. Give the app '${app}' a database of its own, or give each of the two apps its own headraceSchema. An app without a headraceSchema uses the tables that were created first.`,
-      { details: { database: name, owner: String(row['app']) } },
+      `${where} is the home of the app '${other}'. Give the app '${app}' a database of its own, or give each of the two apps its own headraceSchema. An app without a headraceSchema uses the tables that were created first.`,
+      { details: { database: name, owner: other } },
     )
+  }
   refuseOtherQueue(where, (row?.['queue'] ?? null) as string | null, queue)
 }
 
@@ -171,6 +189,9 @@ async function takeOver(
     const row = selected?.rows[0]
     check(row, heartbeats?.rows[0])
     refuseOtherHome(name, row, options)
+    // A change of the number of partitions creates the new homes itself. If one is missing, a failover has lost that change.
+    if (row === undefined && options.partition?.sealedSchemas?.length)
+      throw new HeadraceError('partitions-differ', `PostgreSQL '${name}' has lost the last change of the number of partitions.`)
     const queueNow = queue === null ? ((row?.['queue'] ?? null) as string | null) : queue.name
     const identity = String(row?.['identity'] ?? randomUUID())
     const lock = lockIdOf(identity)
@@ -184,6 +205,7 @@ async function takeOver(
       tried: (row?.['tried'] ?? null) as number | null,
       closed: false,
     }
+    const sealed = await readSealedHomes(participant, options.partition?.sealedSchemas ?? [], (parts) => branch.query(parts))
     const lastAttempted =
       homeRow.tried === null ? [] : sql.entriesIn((await branch.query([sql.commandsAt([homeRow.tried])]))[0]?.rows ?? [])
     // The claim is a row that records which home this database belongs to. It prevents a SQLite home from using this database.
@@ -205,6 +227,7 @@ async function takeOver(
       lock,
       writer: new FencedWriter({ participant, initialRow: homeRow, lock, statementTimeoutMs, committed }, counts),
       lastAttempted: lastAttempted[0] ?? null,
+      sealed,
       unfinished: sql.unfinishedBatchesIn(unfinished?.rows ?? []),
     }
   } catch (error) {

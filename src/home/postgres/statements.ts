@@ -462,3 +462,7 @@ export function unfinishedBatchesIn(rows: readonly Row[]): UnfinishedBatch[] {
   const [keys = [], batches = []] = rows.map((row) => JSON.parse(String(row['keys'])) as unknown[])
   return batches.map((batch, index) => ({ ...(batch as UnfinishedBatch), stale: keys[index] as string[] | null }))
 }
+
+/** Replaces the layout of the partitions in a sealed home. Returns a row if the layout was still `before`. */
+export const replaceLayout = (before: string, after: string): PipelineStatement =>
+  query('update headrace.headrace_home set positions = $2, epoch = epoch + 1 where positions::jsonb = $1::jsonb returning 1', before, after)

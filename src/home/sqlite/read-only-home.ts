@@ -82,6 +82,8 @@ export interface HomeSummary {
   readonly firstOutcomesMax: number | null
   /** Set if the home is moving to PostgreSQL, or has moved there. */
   readonly move?: MoveState | null
+  /** The number of partitions of the app, if the home is one of them. */
+  readonly partitions?: number | undefined
 }
 
 /**
@@ -105,8 +107,17 @@ export function readHomeSummary(path: string, mayMove = false): HomeSummary | nu
       claims: notes.list(claimPrefix, claimsMax).map(({ gid }) => gid),
       firstOutcomesMax: outcomesMax === undefined ? null : Number(outcomesMax),
       move: moveStateOf(database),
+      partitions: partitionCountIn(database),
     }
   })
+}
+
+/** Returns undefined unless the home is a partition. See `ExchangeState` in `owner/follow-ups/cross-partition.ts`. */
+export function partitionCountIn(home: DatabaseSyncInstance): number | undefined {
+  if (home.prepare("select 1 from sqlite_master where name = 'headrace_position'").get() === undefined) return undefined
+  const { positions = '""' } = (home.prepare('select positions from headrace_position').get() ?? {}) as { positions?: string }
+  const count = /"partition":"\d+ of (\d+)"/.exec(JSON.parse(positions) as string)?.[1]
+  return count === undefined ? undefined : Number(count)
 }
 
 /**

@@ -106,7 +106,7 @@ export class IdLookups {
     const id = validScopedId(message)
     while (id !== null && !this.#dependencies.stopped.aborted) {
       const found = await this.find(id).catch(() => null)
-      if (found?.state === 'done') return new RefusedInput(message).matches(found.outcome.digest)
+      if (found?.state === 'done') return new RefusedInput(message).outcomeAmong(found.outcome) !== undefined
       if (found?.state === 'kept') return new RefusedInput(message).matches(found.digest)
       if (found?.state === 'unknown') return false
       await this.nextPoll()
@@ -203,5 +203,10 @@ export class RefusedInput {
     if (this.#compared?.stored !== stored)
       this.#compared = { stored, isSame: digest !== null && isSameInput(stored, { digest, input: this.#input }) }
     return this.#compared.isSame
+  }
+
+  /** Returns the outcome or one of its duplicates, whichever belongs to this input. */
+  outcomeAmong(outcome: StoredOutcome): StoredOutcome | undefined {
+    return [outcome, ...(outcome.duplicates ?? [])].find(({ digest }) => this.matches(digest))
   }
 }

@@ -6,6 +6,7 @@ import { type AnyCommand, isInternal, publicNamesOf, unknownCommand } from '../.
 import { checkTenant } from '../../app/identify-caller.ts'
 import { keyOf } from '../../app/command-key.ts'
 import type { Limits } from '../../app/options.ts'
+import { checkRouting, routingValueOf } from '../../app/routing.ts'
 import { validateCaller, validateCommandInput } from '../../app/validate.ts'
 import type { CommandAddress, CommandMessage } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -29,6 +30,8 @@ export interface ValidatedCommand extends ValidatedInput {
   readonly digest: string
   /** The time at which the command was accepted, in milliseconds since 1970. */
   readonly acceptedAt: number
+  /** Present if the command has `partitionBy`. */
+  readonly routingValue?: string | undefined
 }
 
 /** A command that was validated when it was accepted. Its schemas run again when the command is applied. */
@@ -66,17 +69,16 @@ export function validateAs(
       `The input of command '${command.name}' has more than ${limits.inputBytesMax} bytes as JSON (inputBytesMax).`,
     )
   const rawInput = parseJson(input, { name: 'The input' })
-  // Compute the digest before the schema runs, because a schema may modify the input.
+  // Compute the digest and the routing value before the schema runs, because a schema may modify the input.
   const digest = digestOfJson(rawInput)
-  const toCommand = ({ value, caller }: ValidatedInput): ValidatedCommand => ({
-    command,
-    value,
-    caller,
-    key: keyOf(command, value, { tenant: message.tenant, caller }),
-    id: scopedId(message.command, message.tenant, message.id),
-    digest,
-    acceptedAt: now(),
-  })
+  const { partitionBy } = command.options
+  const routingValue = partitionBy === undefined ? null : routingValueOf(partitionBy, message.tenant, rawInput)
+  const toCommand = ({ value, caller }: ValidatedInput): ValidatedCommand => {
+    const key = keyOf(command, value, { tenant: message.tenant, caller })
+    if (partitionBy !== undefined) checkRouting(command.name, partitionBy, routingValue, key)
+    const id = scopedId(message.command, message.tenant, message.id)
+    return { command, value, caller, key, id, digest, acceptedAt: now(), routingValue: routingValue ?? undefined }
+  }
   const validated = validateInputAndCaller(command, rawInput, message.caller, limits.handlerTimeoutMs)
   return validated instanceof Promise ? validated.then(toCommand) : toCommand(validated)
 }

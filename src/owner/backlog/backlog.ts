@@ -14,6 +14,7 @@
 import type { AnyCommand } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, Entry, HomeCounts, KnownId, StoredOutcome } from '../../home/contract.ts'
+import type { Partition } from '../../home/partition-contract.ts'
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
@@ -31,6 +32,7 @@ export interface BacklogOptions {
   readonly limits: Limits
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly firstPosition: number
+  readonly partition?: Pick<Partition, 'index' | 'count'> | undefined
   readonly counts: HomeCounts
   readonly blocked: readonly BlockedKey[]
   /**
@@ -83,6 +85,7 @@ export class Backlog {
   #persisting: readonly CommandState[] = []
   /** The highest position that has been assigned to a command. */
   position: number
+  readonly #positionStep: number
   /**
    * True if home may contain waiting commands that have not been read into memory yet. In the order of application,
    * they come after the commands in memory.
@@ -90,7 +93,7 @@ export class Backlog {
   #hasUnread: boolean
   #wake: (() => void) | null = null
 
-  constructor({ limits, commands, firstPosition, counts, blocked, tookOver = false }: BacklogOptions) {
+  constructor({ limits, commands, firstPosition, partition, counts, blocked, tookOver = false }: BacklogOptions) {
     this.#limits = limits
     this.#commands = commands
     this.#loadShedder = new LoadShedder(tookOver)
@@ -98,9 +101,18 @@ export class Backlog {
     this.admission = new AdmissionControl(limits, counts)
     this.#bulkQueue = new BulkQueue(limits.expectedWaitMsMax)
     this.callers = new Callers(this.admission)
-    this.position = firstPosition - 1
+    // A partition uses only the positions that leave its index when divided by the count. So positions are unique in the app.
+    const { index, count } = partition ?? { index: 0, count: 1 }
+    this.position = Math.ceil((firstPosition - 1) / count) * count + index
+    this.#positionStep = count
     this.#hasUnread = counts.waiting > counts.parked
     this.#blockedKeys = new BlockedKeys(limits, blocked, () => this.wake())
+  }
+
+  /** Assigns a position, for a command or as the number of a follow-up. */
+  nextPosition(): number {
+    this.position += this.#positionStep
+    return this.position
   }
 
   /**
@@ -183,7 +195,7 @@ export class Backlog {
     const refusal = again ? null : this.#refusal(checked.key, input.length)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? overloadError
-    if (!mustQueue) this.position += 1
+    if (!mustQueue) this.nextPosition()
     const command = new CommandState(
       entryOf(checked, message, this.position),
       checked.command,
@@ -201,7 +213,7 @@ export class Backlog {
 
   /** Adds a command that the command queue has delivered. The command queue retains the message until `caller` has received a reply. */
   deliver(checked: ValidatedCommand | AcceptedCommand, message: CommandMessage, caller: Caller): void {
-    this.position += 1
+    this.nextPosition()
     const validated = 'value' in checked ? checked : null
     const command = new CommandState(
       entryOf(checked, message, this.position),
@@ -224,7 +236,7 @@ export class Backlog {
    * or stores it. If `mustPersist` is true, the command is stored in home before its batch begins.
    */
   addFollowUp(entryAt: (position: number) => Entry, checked: ValidatedCommand | null, mustPersist: boolean): void {
-    const entry = entryAt(++this.position)
+    const entry = entryAt(this.nextPosition())
     const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, checked, null, 'gate', this.#onPersistRequest)
     command.inHome = false
     command.persistRequested = mustPersist
@@ -290,7 +302,7 @@ export class Backlog {
     const refusalOf = ({ entry }: Command): HeadraceError | null => this.#refusal(entry.key, entry.input.length)
     this.#bulkQueue.drain(refusalOf, (command, refusal) => {
       if (refusal !== null) return this.#refuseBulkLine(command, refusal)
-      this.position += 1
+      this.nextPosition()
       command.entry = { ...command.entry, position: this.position }
       this.#admit(command)
     })

@@ -137,7 +137,7 @@ export class IdStatus {
       message.again || message.patient ? work : withTimeout(work, requiredLookupMsMax, throwLookupTimeout)
     let found = await (mustKnow ? withLookupTimeout(this.#find(id, input)) : withTimeout(this.#find(id, input), optionalLookupMsMax))
     for (; found !== timedOut; found = await this.#find(id, input)) {
-      if (found.state === 'done') return input.matches(found.outcome.digest) ? found.outcome : otherInputReply()
+      if (found.state === 'done') return input.outcomeAmong(found.outcome) ?? otherInputReply()
       if (found.state === 'kept' && !input.matches(found.digest)) return otherInputReply()
       if (found.state === 'kept' && incoming.persistRequested) return 'kept'
       if (found.state === 'kept') await this.#waitWhilePersisted(id, input, incoming)
@@ -242,6 +242,8 @@ export class IdStatus {
     // An outcome is hidden from callers until its batch is visible in every database. Check for that last, because the command's
     // batch may have started to commit since the first lookup.
     if (backlog.callers.isHidden(id)) return { state: 'pending' }
+    if (outcome?.duplicates !== undefined)
+      throw new HeadraceError('id-reused', 'Several earlier partitions have a command with this id. Resend the command to get its outcome.')
     if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body }
     if (waits) return { state: 'pending' }
     if (this.#redrives.begun === ended) return { state: 'unknown' }

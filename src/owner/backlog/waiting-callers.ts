@@ -36,7 +36,8 @@ export abstract class OutcomeWaiter extends Waiter {
    */
   replyFor(outcome: StoredOutcome): PendingReply {
     const { entry } = this
-    return { waiter: this, reply: entry.digest === null || isSameInput(outcome.digest, entry) ? outcome : idReusedError(outcome) }
+    if (entry.digest === null || isSameInput(outcome.digest, entry)) return { waiter: this, reply: outcome }
+    return { waiter: this, reply: outcome.duplicates?.find(({ digest }) => isSameInput(digest, entry)) ?? idReusedError(outcome) }
   }
 }
 

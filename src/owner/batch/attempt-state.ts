@@ -13,6 +13,7 @@ import { checkKey } from '../../cache/options.ts'
 import type { Database } from '../../databases/contract.ts'
 import { unwrapOrmError, type Violation } from '../../databases/failure-contract.ts'
 import type { Batch, StoredOutcome } from '../../home/contract.ts'
+import type { Partition } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
@@ -54,6 +55,7 @@ export class SegmentSplit extends Error {
 export interface HandlerContext {
   readonly limits: Limits
   readonly commands: ReadonlyMap<string, AnyCommand>
+  readonly partition?: Partition | undefined
   readonly followUps: BatchFollowUps
   /** The topics that commands may emit events to. */
   readonly topics: ReadonlySet<string>

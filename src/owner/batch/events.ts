@@ -27,11 +27,12 @@ export function storedEvents(
   emitted: readonly EmittedEvent[],
   topics: ReadonlySet<string>,
   bytesMax: number,
+  partitionBy?: string,
 ): { readonly events: readonly StoredEvent[]; readonly bytes: number } {
   const { command, traceparent } = entry
   if (!Array.isArray(emitted)) throw new HeadraceError('message-invalid', `Command '${command}' must emit a list of events.`)
   const now = Date.now()
-  const idPrefix = emitted.length === 0 ? '' : derivedIdPrefix(entry)
+  const idPrefix = emitted.length === 0 ? '' : derivedIdPrefix(entry, partitionBy)
   const events: StoredEvent[] = []
   let bytes = 0
   for (const [index, event] of (emitted as readonly EmittedEvent[]).entries()) {

@@ -5,6 +5,7 @@
 import type { Accepted, AnyCommand } from '../../app/command.ts'
 import { type Limits, limitTable } from '../../app/options.ts'
 import type { StoredEvent } from '../../home/contract.ts'
+import type { Partition } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { type Sends, sendsOf } from '../follow-ups/send.ts'
@@ -15,6 +16,7 @@ import type { BatchHeartbeat } from './heartbeat.ts'
 interface SentMessagesContext {
   readonly limits: Limits
   readonly commands: ReadonlyMap<string, AnyCommand>
+  readonly partition?: Partition | undefined
   readonly topics: ReadonlySet<string>
   readonly followUps: { now(): number }
   readonly heartbeats: Pick<BatchHeartbeat, 'alive'>
@@ -50,12 +52,14 @@ export class SentMessages {
     const { events: emitted = [], send, cancel } = decision
     const hasSends = send !== undefined || cancel !== undefined
     if ((emitted.length === 0 && !hasSends) || this.#hasOverflowed) return
-    const { limits, commands, topics, followUps, heartbeats } = this.#context
+    const { limits, commands, topics, followUps, heartbeats, partition } = this.#context
     const { entry } = command
-    const { events, bytes: eventBytes } = storedEvents(entry, emitted, topics, this.#bytesMax)
+    const { events, bytes: eventBytes } = storedEvents(entry, emitted, topics, this.#bytesMax, command.definition?.options.partitionBy)
     const beforeValidation = ({ options }: AnyCommand): void => heartbeats.alive(options.timeoutMs ?? limits.handlerTimeoutMs)
     const bytesMax = this.#bytesMax - eventBytes
-    const sends = hasSends ? sendsOf(entry, decision, { commands, limits, now: followUps.now(), bytesMax, beforeValidation }) : null
+    const sends = hasSends
+      ? sendsOf(entry, decision, { commands, limits, partition, now: followUps.now(), bytesMax, beforeValidation })
+      : null
     const bytes = eventBytes + (sends?.bytes ?? 0)
     if (bytes > this.#bytesMax)
       throw new HeadraceError(

@@ -36,13 +36,15 @@ interface TopicWriter {
 
 export class LogEventPublisher {
   readonly #app: string
+  readonly #partition: number | undefined
   readonly #home: PublisherHome
   readonly #topics: ReadonlyMap<string, LogEngine>
   readonly #lifetime = new Lifetime(() => new HeadraceError('queue-closed'))
   readonly #topicWriters = new Map<string, Promise<TopicWriter>>()
 
-  constructor(app: string, home: PublisherHome, topics: ReadonlyMap<string, LogEngine>) {
+  constructor(app: string, home: PublisherHome, topics: ReadonlyMap<string, LogEngine>, partition?: number) {
     this.#app = app
+    this.#partition = partition
     this.#home = home
     this.#topics = topics
   }
@@ -128,7 +130,8 @@ export class LogEventPublisher {
     // Check that this node still owns home before opening the log writer, as well as afterwards. Otherwise an owner that has been
     // replaced would fence its successor on every attempt.
     await this.#assertOwnership()
-    const writer = await this.#lifetime.untilClosed(engine.writer({ app: this.#app, topic }), (unwanted) => unwanted.close())
+    const opening = engine.writer({ app: this.#app, topic, partition: this.#partition })
+    const writer = await this.#lifetime.untilClosed(opening, (unwanted) => unwanted.close())
     try {
       await this.#assertOwnership()
       return { writer, published: await this.#lifetime.untilClosed(this.#stillInHome(parseReceipt(writer.receipt))) }

@@ -27,6 +27,7 @@ const closeMsMax = 500
 
 export interface EventRelayOptions {
   readonly app: string
+  readonly partition?: number | undefined
   /**
    * The engine and the topics to publish to. Null if the app emits no events. The relay still runs then, because an
    * earlier version of the app may have left events in home.
@@ -79,7 +80,7 @@ export class EventRelay {
     return relay
   }
 
-  private constructor({ app, target, source = null }: EventRelayOptions, home: EventHome, onCountChange: EventCountListener) {
+  private constructor({ app, partition, target, source = null }: EventRelayOptions, home: EventHome, onCountChange: EventCountListener) {
     this.#app = app
     this.#home = home
     const logs = new Map<string, LogEngine>()
@@ -91,7 +92,7 @@ export class EventRelay {
         if (isLog(engine)) logs.set(name, engine)
         else logs.delete(name)
     }
-    this.#logPublisher = new LogEventPublisher(app, home, logs)
+    this.#logPublisher = new LogEventPublisher(app, home, logs, partition)
     this.#feed = new EventFeed(home, new Set([...this.#declare.keys(), ...logs.keys()]), onCountChange, isLog(target?.engine))
     this.#relay = new Relay(this.#feed, (closed) => this.#createSender(closed), {
       onTopicBlocked: (topic, { message }) =>

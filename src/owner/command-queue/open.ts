@@ -15,7 +15,9 @@ export interface Queues {
 }
 
 /** Closes the connections to an app's queues and logs. They cannot be reopened afterwards. */
-export async function closeEngines({ queue, log = null, events, eventLog = null }: Definition): Promise<void> {
+export async function closeEngines({ queue, log = null, events, eventLog = null, partition }: Definition): Promise<void> {
+  // Partitions in one process share the engines, so their node closes them.
+  if (partition !== undefined) return
   const engines = new Set([queue, log, events?.queue ?? eventLog].filter((engine) => engine !== null))
   await Promise.all([...engines].map((engine) => engine.close()))
 }
@@ -38,7 +40,7 @@ export async function openQueues(dependencies: CommandQueueDependencies, isFirst
   }
   try {
     relay = await EventRelay.open(
-      { app: name, target: targetOf(definition), source, failFast: isFirst },
+      { app: name, partition: definition.partition?.index, target: targetOf(definition), source, failFast: isFirst },
       home,
       (waitingDelta, deadDelta) => {
         backlog.admission.events += waitingDelta

@@ -15,6 +15,7 @@ export class CommitPlan {
   /** The rows that the commit stores with the start of a call of `perform`. */
   readonly started: DueFollowUp[] = []
   schedules: string | undefined
+  positions: string | undefined
   allowsPerform = false
   readonly #loaded: LoadedFollowUps
   readonly #nextNumber: () => number
@@ -32,10 +33,11 @@ export class CommitPlan {
 
   /** The changes for home, or undefined if there are none. */
   get changes(): FollowUpChanges | undefined {
-    const { schedules, allowsPerform } = this
+    const { schedules, positions, allowsPerform } = this
     const insert = [...[...this.waiting.values(), ...this.started].map(({ row }) => row), ...this.#accepted]
-    if (this.#deleted.length + this.#names.size + insert.length === 0 && schedules === undefined && !allowsPerform) return undefined
-    return { deleteNumbers: this.#deleted, deleteNames: [...this.#names.keys()], insert, schedules, allowsPerform }
+    if (this.#deleted.length + this.#names.size + insert.length === 0 && (schedules ?? positions) === undefined && !allowsPerform)
+      return undefined
+    return { deleteNumbers: this.#deleted, deleteNames: [...this.#names.keys()], insert, schedules, positions, allowsPerform }
   }
 
   /** Adds what a command sends and cancels. Call it in the order in which the commands ran, and before the other methods. */
@@ -47,7 +49,7 @@ export class CommitPlan {
   #add({ row, checked }: NewFollowUp): void {
     const number = this.#nextNumber()
     if (row.name !== undefined) this.#takeName(row.name, number)
-    this.waiting.set(number, { row: Object.assign(row, { number, key: checked?.key, storedAt: this.#now }), checked })
+    this.waiting.set(number, { row: Object.assign(row, { number, key: checked?.key ?? row.key, storedAt: this.#now }), checked })
   }
 
   #takeName(name: string, number: number | null): void {
@@ -59,6 +61,11 @@ export class CommitPlan {
   /** Returns true if this commit cancels or replaces a follow-up that was stored earlier. */
   removes({ name }: Pick<StoredFollowUp, 'name'>): boolean {
     return name !== undefined && this.#names.has(name)
+  }
+
+  /** Deletes a row that another partition has stored. */
+  delete(number: number): void {
+    this.#deleted.push(number)
   }
 
   /** Records that a command has been applied or rejected, or was a duplicate. */

@@ -24,6 +24,7 @@ import type { QueueWatch } from '../command-queue/poison-messages.ts'
 import { isOutage } from '../failures/retry-policy.ts'
 import { CommitPlan } from './commit-plan.ts'
 import type { BatchEffects, BatchFollowUps, PreparedChanges } from './contract.ts'
+import { CrossPartition, type CrossPartitionDependencies } from './cross-partition.ts'
 import { sizeOf } from './due-queue.ts'
 import { entryOfFollowUp } from './entry.ts'
 import { LoadedFollowUps } from './loaded-follow-ups.ts'
@@ -48,6 +49,8 @@ export interface FollowUpDependencies {
   readonly home: Home
   readonly backlog: Backlog
   readonly ask: PerformHost['ask']
+  /** Passes follow-ups to another partition. Required if the definition is that of a partition. */
+  readonly deliver?: CrossPartitionDependencies['deliver'] | undefined
   /** Default: `perform` is called in this process. */
   readonly performRunner?: PerformRunner | undefined
   readonly now?: (() => number) | undefined
@@ -61,6 +64,8 @@ export class FollowUps implements BatchFollowUps {
   readonly performs: Performs
   readonly schedules: AppSchedules
   readonly now: () => number
+  /** Null if the app has no partitions. */
+  readonly crossPartition: CrossPartition | null
   readonly #dependencies: FollowUpDependencies
   readonly #loader: FollowUpLoader
   readonly #lifetime = new Lifetime()
@@ -77,16 +82,25 @@ export class FollowUps implements BatchFollowUps {
     const { definition, home } = dependencies
     const isUsed = home.followUps.count() > 0 || Boolean(definition.schedules?.size) || [...definition.commands.values()].some(isInternal)
     const summary = isUsed ? await home.followUps.summary() : noSummary
-    return new FollowUps(dependencies, summary, await AppSchedules.open(definition, summary.schedules))
+    const positions = definition.partition === undefined ? null : await home.positions()
+    return new FollowUps(dependencies, summary, await AppSchedules.open(definition, summary.schedules), positions)
   }
 
-  private constructor(dependencies: FollowUpDependencies, { groups, accepted, location }: FollowUpSummary, schedules: AppSchedules) {
-    const { definition, home, backlog, ask, performRunner: runner, now = Date.now } = dependencies
+  private constructor(
+    dependencies: FollowUpDependencies,
+    { groups, accepted, location }: FollowUpSummary,
+    schedules: AppSchedules,
+    positions: string | null,
+  ) {
+    const { definition, home, backlog, ask, deliver, performRunner: runner, now = Date.now } = dependencies
     const { loaded } = this
     this.#dependencies = dependencies
     this.now = () => Math.floor(now())
     this.#startedAt = this.now()
     this.schedules = schedules
+    const { commands, partition } = definition
+    const common = { commands, loaded, lifetime: this.#lifetime, wake: () => backlog.wake() }
+    this.crossPartition = partition && deliver ? new CrossPartition({ ...common, partition, deliver }, positions, this.#startedAt) : null
     this.#loader = new FollowUpLoader({ definition, home, backlog, loaded, now: this.now, watch: dependencies.watch?.queue })
     this.performs = new Performs({
       definition,
@@ -144,12 +158,14 @@ export class FollowUps implements BatchFollowUps {
   }
 
   #needsCommit(now: number): boolean {
+    if (this.crossPartition?.needsCommit === true) return true
     return this.loaded.changing.size > 0 || this.#mustRecordLocation || this.performs.canStart || this.schedules.nextAt(now) <= now
   }
 
   /** Starts an iteration of the loop. The caller must hold the batch lock. */
   async admit(): Promise<void> {
     if (this.#loader.needsRead(this.now())) await this.#pauseOnOutage(() => this.#loader.read(this.now()))
+    this.crossPartition?.send()
     const { definition, home, backlog } = this.#dependencies
     // While commands wait in home, new commands go through home too. Skip every other iteration then, or that would never end.
     this.#hasAdmitted = !(backlog.isSpilling && this.#hasAdmitted)
@@ -202,6 +218,7 @@ export class FollowUps implements BatchFollowUps {
     for (const entry of finished) plan.finish(entry)
     for (const entry of stored) plan.accept(entry)
     plan.replaceChanging()
+    const exchangeCommitted = this.crossPartition?.plan(plan)
     this.performs.plan(plan)
     plan.allowsPerform = this.#mustRecordLocation
     const { changes } = plan
@@ -213,12 +230,14 @@ export class FollowUps implements BatchFollowUps {
       schedulesCommitted?.()
       this.#committed(plan)
       this.performs.started(plan.started)
+      exchangeCommitted?.()
+      this.crossPartition?.send()
     }
     return { changes, committed }
   }
 
   #newPlan(): CommitPlan {
-    return new CommitPlan(this.loaded, () => ++this.#dependencies.backlog.position, this.now())
+    return new CommitPlan(this.loaded, () => this.#dependencies.backlog.nextPosition(), this.now())
   }
 
   #committed(plan: CommitPlan): void {

@@ -1,6 +1,6 @@
 /** What an operator may see of the follow-ups and schedules, and do with them. */
 import type { Home } from '../../home/contract.ts'
-import { type FollowUpFilter, listedBytesMax, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { type FollowUpFilter, isOutgoingLane, listedBytesMax, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import {
   type Agenda,
   type AgendaFilter,
@@ -20,7 +20,7 @@ import type { FailingPerform } from './failing-performs.ts'
 import type { FollowUps } from './follow-ups.ts'
 import { isFollowUpName } from './send.ts'
 
-const listLimitMax = 10_000
+export const listLimitMax = 10_000
 const dayMs = 86_400_000
 const scheduleTimesMax = 288
 /** The times of a schedule are computed in slices of this many milliseconds, because time zones make them slow to compute. */
@@ -136,6 +136,8 @@ export class FollowUpInspection {
     return loop.betweenBatches(async () => {
       const found = await this.show(ref)
       const { number, name, state, command } = found
+      if (found.target !== undefined)
+        throw new HeadraceError('follow-up-started', `The follow-up ${number} is on its way to partition ${found.target}. Cancel it there.`)
       if (state === 'performing' || state === 'performed')
         throw new HeadraceError(
           'follow-up-started',
@@ -215,6 +217,7 @@ export class FollowUpInspection {
       attempts: progress?.attempts ?? 0,
       lastFailure: progress?.lastFailure ?? null,
       retryAt: progress?.lastFailure !== undefined && this.#dependencies.followUps.loaded.stageOf(number) !== 'performing' ? due : null,
+      ...(isOutgoingLane(row.lane) && { target: Number(row.lane.slice(1)) }),
     }
   }
 }

@@ -6,13 +6,14 @@
  *        ▲                   │              └──> accepted: home stores the command, or its dead letter
  *        └── changing <── performing
  *
- * A follow-up that is 'changing' waits for a commit that replaces its row, for example with the result of `perform`.
+ * A follow-up that is 'changing' waits for a commit that replaces its row, for example with the result of `perform`. A
+ * follow-up for another partition is 'forwarding' from the time at which it leaves its queue until its row is deleted.
  */
 import { applyLane, type FollowUpFailure, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import { type DueFollowUp, type DueQueue, Lane } from './due-queue.ts'
 import { FailingPerforms } from './failing-performs.ts'
 
-export type Stage = 'queued' | 'changing' | 'performing' | 'backlog' | 'accepted'
+export type Stage = 'queued' | 'changing' | 'performing' | 'forwarding' | 'backlog' | 'accepted'
 
 interface Loaded {
   readonly name: string | undefined
@@ -65,7 +66,7 @@ export class LoadedFollowUps {
     this.changing.set(replacement.row.number, replacement)
   }
 
-  setStage(row: Pick<StoredFollowUp, 'number' | 'name'>, stage: 'performing' | 'backlog' | 'accepted'): void {
+  setStage(row: Pick<StoredFollowUp, 'number' | 'name'>, stage: Exclude<Stage, 'queued' | 'changing'>): void {
     this.#move(row, stage, null)
   }
 

@@ -12,7 +12,7 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Home } from '../../home/contract.ts'
-import type { FollowUpFailure, StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { type FollowUpFailure, isOutgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { type ValidatedCommand, validateAs } from '../admission/validate.ts'
 import type { Backlog } from '../backlog/backlog.ts'
@@ -93,7 +93,7 @@ export class FollowUpLoader {
     const { definition, watch } = this.#dependencies
     const { commands, options } = definition
     const command = commands.get(row.command)
-    if (row.failure !== undefined) return null
+    if (row.failure !== undefined || isOutgoingLane(row.lane)) return null
     if (command === undefined)
       return { code: 'command-unknown', message: `The app has no command '${row.command}' any more. Define the command again.` }
     const validate = (): ReturnType<typeof validateAs> => validateAs(command, options, row)
@@ -113,7 +113,7 @@ export class FollowUpLoader {
   #route(row: StoredFollowUp, checked: ValidatedCommand | null): void {
     const { definition, loaded } = this.#dependencies
     const command = definition.commands.get(row.command)
-    const lane = command === undefined || row.failure !== undefined ? row.lane : laneOf(command, row.performed)
+    const lane = command === undefined || row.failure !== undefined || isOutgoingLane(row.lane) ? row.lane : laneOf(command, row.performed)
     if (lane === row.lane) loaded.enqueue({ row, checked })
     else loaded.replace({ row: { ...row, lane }, checked, isRenumbered: false })
   }

@@ -6,8 +6,10 @@ import type { Accepted, AnyCommand } from '../../app/command.ts'
 import type { FollowUp } from '../../app/follow-up.ts'
 import { serializeInput } from '../../app/input-json.ts'
 import type { Limits } from '../../app/options.ts'
+import { byTenant, partitionOfValue, routingPrefixOf, routingValueIn } from '../../app/routing.ts'
 import type { Entry } from '../../home/contract.ts'
-import { applyLane, type FollowUpFailure, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { applyLane, type FollowUpFailure, outgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import type { Partition } from '../../home/partition-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
@@ -26,7 +28,7 @@ const isoTimePattern = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)? ?(Z|[+-]\d
 
 /** A follow-up that is about to be stored. It gets its number when its commit is prepared. */
 export interface NewFollowUp {
-  readonly row: Omit<StoredFollowUp, 'number' | 'key'>
+  readonly row: Omit<StoredFollowUp, 'number'>
   /** The result of the validation, which saves a second one if the follow-up is applied straight away. */
   checked: ValidatedCommand | null
 }
@@ -43,6 +45,7 @@ export interface Sends {
 export interface SendContext {
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly limits: Limits
+  readonly partition?: Partition | undefined
   readonly now: number
   /** The conversion ends early once the size exceeds this number of bytes. */
   readonly bytesMax: number
@@ -67,7 +70,8 @@ export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unkno
   for (const name of cancel) bytes += nameBytesOf(name, 'cancels', invalid)
   const { tenant, caller, traceparent } = entry
   const cause = { command: entry.command, id: callerId(entry.id), position: entry.position }
-  const idPrefix = send.length === 0 ? '' : derivedIdPrefix(entry)
+  const partitionBy = commands.get(entry.command)?.options.partitionBy
+  const idPrefix = send.length === 0 ? '' : derivedIdPrefix(entry, partitionBy)
   const callerBytes = Buffer.byteLength(caller)
   const followUps: NewFollowUp[] = []
   const validations: Promise<unknown>[] = []
@@ -91,15 +95,20 @@ export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unkno
     const refusalOf = (error: unknown): unknown =>
       isRefusal(error) ? invalid(`${sends} at index ${index}, which would be refused: ${error.message}`) : error
     try {
+      const input = serializeInput(`command '${command.name}'`, given.input, limits)
+      const rule = command.options.partitionBy
+      const routingValue = rule === undefined ? null : routingValueIn(rule, { tenant, input })
+      if (name !== undefined) checkStaysWithSender(entry, partitionBy, routingValue)
+      const outgoing = outgoingLaneOf(routingValue, context.partition)
       const row: NewFollowUp['row'] = {
-        lane: failure === undefined ? laneOf(command) : applyLane,
-        due: isDelayed ? dueAt : 0,
+        lane: outgoing ?? (failure === undefined ? laneOf(command) : applyLane),
+        due: isDelayed && outgoing === null ? dueAt : 0,
         name,
         command: command.name,
         tenant,
         id: `${idPrefix}.${index}`,
         caller,
-        input: serializeInput(`command '${command.name}'`, given.input, limits),
+        input,
         traceparent,
         cause,
         dueAt,
@@ -121,6 +130,26 @@ export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unkno
     }
   }
   return { followUps, cancel: [...cancel], bytes, validations }
+}
+
+/** Returns the lane for a follow-up that belongs to another partition, and otherwise null. */
+function outgoingLaneOf(routingValue: string | null, partition: Partition | undefined): string | null {
+  if (routingValue === null || partition === undefined) return null
+  const target = partitionOfValue(routingValue, partition.count)
+  return target === partition.index ? null : outgoingLane(target)
+}
+
+/**
+ * A cancel is strict only within one partition. The check compares routing values instead of partitions, so that its
+ * result does not depend on the number of partitions.
+ */
+function checkStaysWithSender({ tenant, key }: Entry, partitionBy: string | undefined, routingValue: string | null): void {
+  if (partitionBy === undefined || routingValue === null) return
+  if (routingPrefixOf(routingValue) === routingPrefixOf(partitionBy === byTenant ? tenant : key)) return
+  throw new HeadraceError(
+    'input-invalid',
+    'A named follow-up must have the routing value of its sender. Remove the name, or send an unnamed follow-up that sends the named one.',
+  )
 }
 
 const cycleFailure = ({ name }: AnyCommand): FollowUpFailure => ({

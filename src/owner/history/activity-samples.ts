@@ -2,6 +2,7 @@
 import type { ActivitySample } from '../../link/history-contract.ts'
 
 const samplesMax = 900
+const recentSamples = 5
 /** The rates of the command names cover this many samples. */
 const ratePeriodsMax = 60
 /** The latency histogram covers a microsecond to 50 days. Its percentiles are within 7% of the exact values. */
@@ -74,6 +75,14 @@ export class ActivitySamples {
     if (this.#periods.length > ratePeriodsMax) this.#periods.shift()
     this.#latencies.fill(0)
     this.current = new Period(now)
+  }
+
+  /** The number of finished commands per second in the last few samples. */
+  get recentRate(): number {
+    const recent = this.#samples.slice(-recentSamples)
+    return Math.round(
+      recent.reduce((sum, { committed, rejected, failed }) => sum + committed + rejected + failed, 0) / (recent.length || 1),
+    )
   }
 
   after(at: number): ActivitySample[] {

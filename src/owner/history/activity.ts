@@ -5,7 +5,7 @@ import { rounded } from './activity-samples.ts'
 import type { HistoryRecorder } from './recorder.ts'
 
 const windowMs = 60_000
-const hotKeysMax = 10
+export const hotKeysMax = 10
 
 export function activityOf(recorder: HistoryRecorder, costs: RecentCosts, after: number): Omit<Activity, 'queries'> {
   const { recent, samples, startedAt } = recorder

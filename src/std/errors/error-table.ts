@@ -104,6 +104,12 @@ export const errorTable = Object.freeze({
     'Retry with the same id. Another node, or this node after a restart, will accept the request.',
   ),
   'not-ready': entry(503, true, 'The node is not ready', 'Wait until /readyz responds with 200.'),
+  'partition-unavailable': entry(
+    503,
+    true,
+    "An operator's request needs a partition that does not respond",
+    'Find the cause with headrace nodes, remove it, and send the request again.',
+  ),
   'owner-changed': entry(503, true, 'Another node now applies the commands', 'Send the command again with the same id.'),
   'home-taken': entry(
     503,
@@ -284,6 +290,19 @@ export const errorTable = Object.freeze({
     false,
     "Headrace's tables have a different version",
     'Run headrace migrate, which upgrades the tables in place.',
+  ),
+  'home-sealed': entry(500, false, 'Partitions have replaced this home', 'Start a version of the app that has partitions and partitionBy.'),
+  'partitions-differ': entry(
+    500,
+    false,
+    "The app's partitions differ from the stored ones",
+    'Restore the setting that the message names, or change the count with headrace partitions set. Nothing was changed.',
+  ),
+  'resize-refused': entry(
+    500,
+    false,
+    'The number of partitions cannot be changed now',
+    'Do what the message says, and run headrace partitions set again. The app keeps its partitions.',
   ),
   'database-unfit': entry(500, false, 'A database is not set up for Headrace', 'Fix the problem described in the message, then restart.'),
   'database-claimed': entry(

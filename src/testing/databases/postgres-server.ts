@@ -61,7 +61,7 @@ export function postgresServer(serverUrl: string): ScratchServer {
         baseMs: dropPauseMs,
         maxMs: dropPauseMs,
       }),
-    handleAt: (url, { name, options }) => postgres(name, { ...options, url, pool: undefined }),
+    handleAt: (url, { name, options }) => postgres(name, { ...options, url, urls: undefined, pool: undefined }),
   }
 }
 

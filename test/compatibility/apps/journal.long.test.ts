@@ -6,7 +6,7 @@ import { copyFileSync, cpSync, readFileSync, rmSync, writeFileSync } from 'node:
 import { join } from 'node:path'
 import { sqliteQueue } from 'headrace/sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { findHomeFile, localDeadLetters, localOutcome } from '../../../src/cli/shell/home-reader.ts'
+import { findHomeFiles, localDeadLetters, localOutcome } from '../../../src/cli/shell/home-reader.ts'
 import { homeOptionsOf } from '../../../src/cli/shell/app-home.ts'
 import { openAppHome } from '../../../src/cli/tx/open-home.ts'
 import { lockFile } from '../../../src/connections/sqlite/file-lock.ts'
@@ -114,10 +114,13 @@ test('a stop during the import leaves the journal usable by 0.1.0', async () => 
 test('the command line reads a journal before the first start', async () => {
   const { dataDir, answers } = await files()
   expect((await localDeadLetters(dataDir).list({ after: 4, limit: 9 })).deadLetters).toMatchObject([{ position: 5, id: 'skipped' }])
-  expect(await localOutcome(dataDir, 'order.buy', 'acme', 'acme')).toEqual(answers.acme)
-  expect(await localOutcome(dataDir, 'order.buy', 'default', 'waiting-1')).toMatchObject({ status: 'pending', position: 12 })
-  expect(await localOutcome(dataDir, 'order.buy', 'default', 'acme')).toBeNull()
-  await expect(findHomeFile(dataDir)).rejects.toThrow('has the journal of an earlier version')
+  expect(await localOutcome(dataDir, { command: 'order.buy', tenant: 'acme', id: 'acme' })).toEqual(answers.acme)
+  expect(await localOutcome(dataDir, { command: 'order.buy', tenant: 'default', id: 'waiting-1' })).toMatchObject({
+    status: 'pending',
+    position: 12,
+  })
+  expect(await localOutcome(dataDir, { command: 'order.buy', tenant: 'default', id: 'acme' })).toBeNull()
+  await expect(findHomeFiles(dataDir)).rejects.toThrow('has the journal of an earlier version')
 })
 
 describe('startup fails, and creates no home, when', () => {

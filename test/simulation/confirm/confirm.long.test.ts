@@ -9,10 +9,11 @@ import path from 'node:path'
 import { promisify } from 'node:util'
 import pg from 'pg'
 import { expect, test } from 'vitest'
-import { migrationSql } from '../../../src/databases/postgres/system-tables/tables.ts'
+import { migrationSql, partitionScript } from '../../../src/databases/postgres/system-tables/tables.ts'
 import { postgresQueueSql } from '../../../src/queue/postgres/sql.ts'
 import { serverMissing, startPostgres } from '../../../src/dev-servers/test-support/servers.ts'
 import { sampled } from '../../support/sample.ts'
+import { schemaOf } from '../postgres/schemas.ts'
 import { historyClockSql, withHistoryClock, Replay } from './replay.ts'
 
 const root = path.join(import.meta.dirname, '../../..')
@@ -36,7 +37,7 @@ async function recordHistory(...options: readonly string[]) {
 }
 
 /** Creates an empty real database for each simulated server, and returns the URLs. */
-async function createDatabases(admin: pg.Client, url: string): Promise<Record<string, string>> {
+async function createDatabases(admin: pg.Client, url: string, partitions: number): Promise<Record<string, string>> {
   const urls: Record<string, string> = {}
   for (const name of ['home', 'other', 'third', 'queue']) {
     await admin.query(`create database ${name}`)
@@ -44,6 +45,8 @@ async function createDatabases(admin: pg.Client, url: string): Promise<Record<st
     const client = new pg.Client({ connectionString })
     await client.connect()
     for (const sql of [historyClockSql, migrationSql({}), withHistoryClock(postgresQueueSql('public')), tables]) await client.query(sql)
+    if (name === 'home' && partitions > 1)
+      for (let index = 0; index < partitions; index++) await client.query(partitionScript(schemaOf(index), 'headrace', 0))
     await client.end()
     urls[name] = connectionString
   }
@@ -51,27 +54,28 @@ async function createDatabases(admin: pg.Client, url: string): Promise<Record<st
 }
 
 const histories = [
-  ['one-server', 'none', 1],
-  ['two-servers', 'none', 2],
-  ['file-and-server', 'none', 3],
-  ['one-server', 'queue', 30],
-  ['one-server', 'events', 32],
-  ['one-server', 'follow-ups', 4],
-  ['home-and-server', 'none', 5],
-  ['home-and-two-servers', 'follow-ups', 6],
+  ['one-server', 'none', 1, 1],
+  ['two-servers', 'none', 2, 1],
+  ['file-and-server', 'none', 3, 1],
+  ['one-server', 'queue', 30, 1],
+  ['one-server', 'events', 32, 1],
+  ['one-server', 'follow-ups', 4, 1],
+  ['home-and-server', 'none', 5, 1],
+  ['home-and-two-servers', 'follow-ups', 6, 1],
+  ['one-server', 'follow-ups', 8, 2],
 ] as const
 
 test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(
-  'a real PostgreSQL returns the same results as the simulated one: layout %s, component %s, seed %i',
-  async (layout, component, seed) => {
-    const { events, violations } = await recordHistory(String(seed), layout, component)
+  'a real PostgreSQL returns the same results as the simulated one: layout %s, component %s, seed %i, partitions %i',
+  async (layout, component, seed, partitions) => {
+    const { events, violations } = await recordHistory(String(seed), layout, component, String(partitions))
     expect(violations).toEqual([])
     // Effectively disable deadlock detection, because the replay follows simulated time and not real time.
     const server = await startPostgres({ args: ['-c', 'deadlock_timeout=10min'], maxConnections: 300 })
     const admin = new pg.Client({ connectionString: server.url })
     await admin.connect()
     try {
-      const replay = new Replay(await createDatabases(admin, server.url), admin)
+      const replay = new Replay(await createDatabases(admin, server.url, partitions), admin)
       await replay.run(events)
       expect(replay.differences.slice(0, 5).join('\n\n')).toBe('')
       expect(replay.comparedCount).toBeGreaterThan(100)

@@ -12,9 +12,11 @@ for (const module of [
   '../../../dist/home/postgres/cluster.js',
   '../../../dist/home/postgres/start.js',
   '../../../dist/home/postgres/find-home.js',
+  '../../../dist/partitions/agent.js',
+  '../../../dist/partitions/server-membership.js',
 ])
   await import(module)
-const [file = '', seed, layout, component] = process.argv.slice(2)
+const [file = '', seed, layout, component, partitions] = process.argv.slice(2)
 installSimulatedGlobals()
 const { history } = await import('../history.ts')
 
@@ -40,6 +42,7 @@ const { violations } = await history({
   faults,
   databases: [layout as Layout],
   components: [component as ComponentName],
+  partitioning: Number(partitions) > 1 ? { count: Number(partitions), hasShards: false } : undefined,
   onSessionEvent: (each) => events.push(each),
 })
 writeFileSync(file, JSON.stringify({ events, violations }))

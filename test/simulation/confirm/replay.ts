@@ -23,7 +23,7 @@ interface QueryResult {
 /** The SQLSTATE codes of errors that end a wait and depend on timing: lock timeout, cancellation and deadlock. */
 const interruptCodes: ReadonlySet<string> = new Set(['55P03', '57014', '40P01'])
 const skippedStatements =
-  /^set (local )?(lock_timeout|statement_timeout|idle_in_transaction_session_timeout) =|^select current_setting\('server_version|to_regclass|has_schema_privilege|pg_blocking_pids|\.headrace_meta|^select count\(\*\)::int as number, min\(gid\)/
+  /^set (local )?(lock_timeout|statement_timeout|idle_in_transaction_session_timeout) =|^select current_setting\('server_version|to_regclass|has_schema_privilege|pg_blocking_pids|\.headrace_meta|^select (pg_postmaster_start_time|nspname)|^select count\(\*\)::int as number, min\(gid\)/
 /** Matches the catalog query that reads the definition of a table declared with `table()`. */
 const describesTable = /^select json_build_object\(\n {2}'identity'/
 const controlStatements = /^(begin|commit|rollback|savepoint|release|set|prepare transaction)\b/

@@ -42,5 +42,8 @@ export interface Fault {
 /** Returns a random duration in milliseconds. Most durations are short, and some are as long as `maxMs`. */
 export const randomDurationMs = (random: Random, maxMs: number): number => random.int(random.pick([100, 1_000, 4_000, maxMs]))
 
-export const ownerOf = ({ nodes, home }: SimulationContext): Node | undefined =>
-  nodes.length === 1 ? nodes[0] : nodes.find(({ name }) => name === home.table('headrace_home').get(1)?.['node'])
+/** Returns the node that owns home. If the app has partitions, returns the first node that owns one on the server 'home'. */
+export function ownerOf({ nodes, home }: SimulationContext): Node | undefined {
+  const owners = home.rows('headrace_home').map(({ node }) => node)
+  return nodes.length === 1 ? nodes[0] : nodes.find(({ name }) => owners.includes(name))
+}

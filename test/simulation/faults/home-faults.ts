@@ -2,7 +2,8 @@
 import { network } from '../net/network.ts'
 import type { Session } from '../postgres/contract.ts'
 import { lagMsMax } from '../postgres/standby.ts'
-import { type Fault, ownerOf, randomDurationMs } from './fault.ts'
+import type { Process } from '../world.ts'
+import { type Fault, ownerOf, randomDurationMs, type SimulationContext } from './fault.ts'
 
 const serverFault = (run: Fault['run']): Fault => ({ at: 'server', run })
 
@@ -34,6 +35,13 @@ const branchTrapPatterns = [
   /from pg_prepared_xacts/,
   /./,
 ]
+
+/** Returns the process of a partition if the session belongs to one, and otherwise the owner process of the session's host. */
+function ownerBehind({ nodes }: SimulationContext, { host, socket }: Session): Process | null {
+  const node = nodes.find((each) => each.host === host)
+  const client = socket.connection?.directions[0].endpoint.process
+  return node?.partitions.running.find(({ process }) => process === client)?.process ?? node?.owner ?? null
+}
 
 export const homeFaults: Readonly<Record<string, Fault>> = {
   killHome: serverFault(async ({ world }, _, random, server) => {
@@ -78,14 +86,14 @@ export const homeFaults: Readonly<Record<string, Fault>> = {
     let matchesLeft = 1 + random.int(4)
     let undo = (): void => {}
     const injectFault = random.pick([
-      (host: string) => nodes.find((node) => node.host === host)?.owner?.kill('killed after a statement'),
+      (_: string, session: Session) => ownerBehind(context, session)?.kill('killed after a statement'),
       (host: string) => {
         const node = nodes.find((each) => each.host === host)
         for (const process of node?.processes ?? []) process.kill('killed after a statement')
         undo = () => node?.start()
       },
-      (host: string) => {
-        const { owner } = nodes.find((each) => each.host === host) ?? {}
+      (_: string, session: Session) => {
+        const owner = ownerBehind(context, session)
         owner?.stop()
         undo = () => owner?.resume()
       },
@@ -112,7 +120,7 @@ export const homeFaults: Readonly<Record<string, Fault>> = {
       injectFault(session.host, session)
     }
     // Sometimes kill the owner, because some of the trapped statements run only when a node takes over home.
-    if (random.chance(0.5)) ownerOf(context)?.owner?.kill()
+    if (random.chance(0.5)) ownerOf(context)?.someOwner(random)?.kill()
     await world.sleep(random.int(8_000))
     server.afterStatement = null
     undo()

@@ -4,13 +4,16 @@ import { componentFaults } from './component-faults.ts'
 import { fileFaults } from './file-faults.ts'
 import { homeFaults } from './home-faults.ts'
 import { nodeFaults } from './node-faults.ts'
+import { partitionFaults } from './partition-faults.ts'
 import { twoPhaseFaults } from './two-phase-faults.ts'
 
 const commonFaults = { ...nodeFaults, ...homeFaults, ...fileFaults, ...componentFaults }
-export const faults: Readonly<Record<string, Fault>> = { ...commonFaults, ...twoPhaseFaults }
+export const faults: Readonly<Record<string, Fault>> = { ...commonFaults, ...twoPhaseFaults, ...partitionFaults }
 
 /** Returns the names of the faults for a run that does not name any. A name that is listed several times is chosen more often. */
 export function defaultFaults({ nodes, servers }: SimulationContext): string[] {
+  if (nodes.some(({ partitionCount }) => partitionCount > 1))
+    return [nodeFaults, homeFaults, partitionFaults, partitionFaults].flatMap((each) => Object.keys(each))
   const repeats = nodes.length > 1 && servers.length > 1 ? 6 : 0
   return [...Object.keys(commonFaults), ...Array.from({ length: repeats }, () => Object.keys(twoPhaseFaults)).flat()]
 }

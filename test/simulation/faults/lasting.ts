@@ -116,7 +116,8 @@ export async function injectLastingFaults(context: SimulationContext, endMs: num
   for (let n = 1; world.now < endMs; n++) {
     await world.sleep(healthyMs)
     if (!world.shouldRun(`f${n}`)) continue
-    const lose = servers.length === 1 ? loseNode : world.fork(`outage ${n}`).pick([loseNode, loseNode, loseRoute, loseServer])
+    const hasOtherDatabases = servers.length > 1 && context.nodes.every(({ partitionCount }) => partitionCount === 1)
+    const lose = !hasOtherDatabases ? loseNode : world.fork(`outage ${n}`).pick([loseNode, loseNode, loseRoute, loseServer])
     await lose(context, `f${n}`, world.fork(`fault ${n}`))
     world.lastFaultAt = world.now
     world.log(`f${n} is over`)

@@ -1,6 +1,6 @@
 /**
  * Faults of a single node, which affect its processes, power, network or clocks. Also includes operator actions:
- * restart, upgrade and drain.
+ * restart, upgrade and drain. If the app has partitions, the faults of an owner strike the process of a partition.
  */
 import { network } from '../net/network.ts'
 import { type Fault, randomDurationMs } from './fault.ts'
@@ -8,7 +8,7 @@ import { type Fault, randomDurationMs } from './fault.ts'
 const nodeFault = (run: Fault['run']): Fault => ({ at: 'node', run })
 
 export const nodeFaults: Readonly<Record<string, Fault>> = {
-  killOwner: nodeFault(async (_, node) => node.owner?.kill()),
+  killOwner: nodeFault(async (_, node, random) => node.someOwner(random)?.kill()),
   killReader: nodeFault(async (_, { reader }) => reader?.kill()),
   stopReader: nodeFault(async ({ world }, { reader }, random) => {
     reader?.stop()
@@ -21,7 +21,8 @@ export const nodeFaults: Readonly<Record<string, Fault>> = {
     node.start()
   }),
   killWhileWriting: nodeFault(async ({ world }, node, random) => {
-    if (node.owner !== null) node.owner.writesLeft = random.int(30)
+    const owner = node.someOwner(random)
+    if (owner !== null) owner.writesLeft = random.int(30)
     await world.sleep(1_000)
   }),
   stopNode: nodeFault(async ({ world }, { processes }, random) => {
@@ -29,7 +30,8 @@ export const nodeFaults: Readonly<Record<string, Fault>> = {
     await world.sleep(randomDurationMs(random, 20_000))
     for (const process of processes) process.resume()
   }),
-  stopOwner: nodeFault(async ({ world }, { owner }, random) => {
+  stopOwner: nodeFault(async ({ world }, node, random) => {
+    const owner = node.someOwner(random)
     owner?.stop()
     await world.sleep(randomDurationMs(random, 8_000))
     owner?.resume()

@@ -21,8 +21,8 @@ export const callTimeoutMs = 1_000
 
 export const taskCommands =
   ({ recordRun, callService }: Surroundings): AppExtension =>
-  (steps) => {
-    const common = { input: z.custom<Task>(), key: ({ key }: Task) => key, retries: 2 }
+  (steps, routeBy) => {
+    const common = { input: z.custom<Task>(), key: ({ key }: Task) => key, retries: 2, ...routeBy('key') }
     const tables = { effect: table<{ run: number }>(steps, 'effect') }
     const fail = ({ label, fails = 0 }: Task): void => failFirstAttempts(label, fails)
     const accepted = ({ send = [], cancel }: Task, run: number): ReturnType<typeof accept<number>> =>
@@ -73,6 +73,7 @@ export const taskCommands =
     const tick = command('task.tick', {
       input: z.null(),
       key: () => 'x',
+      ...routeBy('tenant'),
       internal: true,
       tables,
       run(context) {

@@ -2,19 +2,22 @@
  * Adds follow-ups to a history: commands that send and cancel each other, a service for `perform`, a schedule, and an
  * operator. Collects the trace that the rules check at the end.
  */
+import { partitionOfValue } from '../../../dist/app/routing.js'
 import type { StoredFollowUp } from '../../../dist/home/follow-up-contract.js'
 import type { AppExtension } from '../app.ts'
 import type { SimulationContext } from '../faults/fault.ts'
+import { plainName } from '../postgres/schemas.ts'
 import type { Changes } from '../postgres/standby.ts'
 import type { Action } from '../workload/caller.ts'
 import { currentProcess, world } from '../world.ts'
 import { callTimeoutMs, type HandlerContext, taskCommands } from './commands.ts'
 import { startOperator } from './operator.ts'
-import { callerTask, type Task } from './tasks.ts'
+import { callerTask, spreadOverPartitions, type Task } from './tasks.ts'
 import { type FollowUpTrace, type HandlerRun, latestOf, type ServiceCall, sentBy } from './trace.ts'
 
 const sendTask: Action = async (caller, id, random) => {
-  const task = callerTask(id, random)
+  const { partitionCount } = caller.node
+  const task = partitionCount === 1 ? callerTask(id, random) : spreadOverPartitions(callerTask(id, random), random)
   const headers = { 'content-type': 'application/json', 'idempotency-key': id, ...(random.chance(0.3) && { prefer: 'respond-async' }) }
   const payload = JSON.stringify(task)
   caller.world.log(`${caller.name} sends the task ${payload.slice(0, 2_000)}`)
@@ -98,8 +101,9 @@ export class FollowUps {
   lost(commits: readonly Changes[]): void {
     for (const changes of commits) {
       for (const row of changes.get('effect')?.values() ?? []) this.#lostRuns.push(this.#runs[Number(row?.['run'])] as HandlerRun)
-      for (const row of changes.get('headrace_follow_up')?.values() ?? [])
-        if (row !== null) this.#lostIds.add((JSON.parse(String(row['body'])) as StoredFollowUp).id)
+      for (const [table, rows] of changes)
+        for (const row of plainName(table) === 'headrace_follow_up' ? rows.values() : [])
+          if (row !== null) this.#lostIds.add((JSON.parse(String(row['body'])) as StoredFollowUp).id)
     }
   }
 
@@ -122,7 +126,8 @@ export class FollowUps {
     ]
     for (const since = world.now; unfinished().length > 0 && world.now - since < timeoutMs; ) await world.sleep(250)
     const runs = this.#committedRuns()
+    const partitionOf = (key: string): number => partitionOfValue(key, nodes[0]?.partitionCount ?? 1)
     const recorded = { calls: this.#calls, clock: this.#clock, deadIds: this.#deadIds, lostIds: this.#lostIds }
-    return { runs, sent: sentBy(runs), unfinished: unfinished(), ...recorded }
+    return { runs, sent: sentBy(runs), unfinished: unfinished(), partitionOf, ...recorded }
   }
 }

@@ -3,6 +3,7 @@
  * often it fails. A caller sends a tree of tasks, so the rules know everything that must follow from each commit.
  */
 import type { Random } from '../../../dist/std/random.js'
+import { keys as counterKeys } from '../app.ts'
 
 /** The commands that callers can send: with `run`, with `decide`, and with tables. Only follow-ups can send 'call', which has `perform`. */
 const publicKinds = ['run', 'decide', 'table'] as const
@@ -92,3 +93,24 @@ export const callerTask = (id: string, random: Random): Task => ({
   fails: random.pick([0, 0, 0, 0, 1, 2]),
   send: followUpsOf(id, random),
 })
+
+/**
+ * Adapts a tree of tasks to an app with partitions, in which the key of a task selects its partition. The tree gets a
+ * few keys at random, so that all partitions get work. A named follow-up must stay in the partition of its sender, and
+ * a name counts only there. So the tasks that use names get the key of their sender, and each name includes that key.
+ */
+export function spreadOverPartitions(root: Task, random: Random): Task {
+  const spread = new Map(keys.map((key) => [key, `${random.pick(counterKeys)}/task`]))
+  const adapt = (task: Task, senderKey?: string): Task => {
+    const usesNames = task.name !== undefined || task.cancel !== undefined || task.label.endsWith('.rival')
+    const key = (usesNames ? senderKey : undefined) ?? (spread.get(task.key) as string)
+    return {
+      ...task,
+      key,
+      ...(task.name !== undefined && { name: `${key}:${task.name}` }),
+      ...(task.cancel !== undefined && { cancel: task.cancel.map((name) => `${key}:${name}`) }),
+      ...(task.send !== undefined && { send: task.send.map((each) => adapt(each, key)) }),
+    }
+  }
+  return adapt(root)
+}

@@ -50,6 +50,8 @@ export interface FollowUpTrace {
   readonly lostIds: ReadonlySet<string>
   /** Describes everything that is still unfinished long after the last fault. */
   readonly unfinished: readonly string[]
+  /** Returns the partition of a task's key, which is 0 in an app without partitions. */
+  readonly partitionOf: (key: string) => number
 }
 
 /** Derives from the committed runs what has been sent, and what has been cancelled. */

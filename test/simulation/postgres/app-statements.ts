@@ -28,6 +28,7 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
     /^select false as is_named/,
     () => rowsOf('is_named:bool for_new:text base:text schemas:text', [{ is_named: false, base: 'public', schemas: '["headrace"]' }]),
   ],
+  [/^select exists .* as is_named/, () => rowsOf('is_named:bool', [{ is_named: true }])],
   [/^select case when not has_schema_privilege/, () => rowsOf('usage:text isFirstLayout:bool hidden:text', [{ isFirstLayout: false }])],
   [/^select pg_has_role\(relowner/, () => rowsOf('may_take:bool', [])],
   [/^select \(case when current_schema\(\)/, () => rowsOf('strangers:text', [{}])],

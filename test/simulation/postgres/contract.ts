@@ -72,6 +72,8 @@ export interface Session {
   /** Returns a row as the current transaction sees it. */
   get(table: string, key: Key): Row | undefined
   all(table: string): Row[]
+  /** Writes or deletes a row without locking it. */
+  write(table: string, key: Key, row: Row | null): void
   /**
    * Inserts a row, and returns true if a row was written. If the key already exists, `onConflict` returns the
    * replacement row, or null to keep the existing row.

@@ -65,7 +65,7 @@ for (const [n, table] of outcomeTables.entries()) {
   register(
     home.truncate(n),
     nonBlocking((session) => {
-      for (const row of session.all(table)) session.transaction?.write(table, keyOf(row), null)
+      for (const row of session.all(table)) session.write(table, keyOf(row), null)
       return { tag: 'TRUNCATE TABLE' }
     }),
   )

@@ -6,6 +6,7 @@ import { listenAt } from '../net/modules.ts'
 import { type Process, world } from '../world.ts'
 import type { AppTable, Server, Session, Table } from './contract.ts'
 import { Locks } from './locks.ts'
+import { partitionOfTables, plainName, storedName } from './schemas.ts'
 import { OpenSession } from './session.ts'
 import { type Changes, Standby } from './standby.ts'
 import type { Transaction } from './transaction.ts'
@@ -16,7 +17,9 @@ export interface Commit {
   /** The name of the server. */
   readonly server: string
   readonly host: string
-  /** The changed rows, by table and key. Null stands for a deleted row. */
+  /** The partition whose home the commit has changed. `before` and `after` are the row of that home. */
+  readonly partition: number | undefined
+  /** The changed rows, by stored table name (see `schemas.ts`) and key. Null stands for a deleted row. */
   readonly changes: ReadonlyMap<string, ReadonlyMap<string | number, Row | null>>
   readonly before: Row | undefined
   readonly after: Row | undefined
@@ -115,6 +118,11 @@ export class Postgres implements Server {
     return table
   }
 
+  /** Returns the rows of a table in all schemas. */
+  rows(name: string): Row[] {
+    return [...this.#tables].flatMap(([stored, table]) => (plainName(stored) === name ? [...table.values()] : []))
+  }
+
   /** Returns a unique number, which is used as the process id of a session or to identify a row in a table without a key. */
   nextId(): number {
     this.#lastId += 1
@@ -126,7 +134,8 @@ export class Postgres implements Server {
     if (!isAsyncCommit) this.#unflushed = []
     else this.#unflushed.push({ at: world.now, undo: this.#undoOf(changes) })
     this.standby.recordCommit(this, changes)
-    const home = this.table('headrace_home')
+    const partition = partitionOfTables(changes.keys())
+    const home = this.table(storedName('headrace_home', partition))
     const before = home.get(1)
     for (const [name, rows] of changes) {
       const table = this.table(name)
@@ -135,7 +144,7 @@ export class Postgres implements Server {
         else table.set(key, row)
       }
     }
-    this.onCommit({ server: this.name, host, changes, before, after: home.get(1) })
+    this.onCommit({ server: this.name, host, partition, changes, before, after: home.get(1) })
   }
 
   #undoOf(changes: Transaction['changes']): () => void {

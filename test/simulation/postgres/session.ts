@@ -7,6 +7,7 @@ import { type Event, world } from '../world.ts'
 import type { Result, Server, Session, Wait } from './contract.ts'
 import type { SessionEvent } from './session-event.ts'
 import type { Lock, Waiter } from './locks.ts'
+import { storedName } from './schemas.ts'
 import { type ParsedStatement, parseStatement } from './statement.ts'
 import { type Key, type Settings, SqlError, Transaction } from './transaction.ts'
 import { MessageReader, MessageWriter, type Row, textOf } from './wire.ts'
@@ -41,6 +42,8 @@ export class OpenSession implements Session {
   #skipsUntilSync = false
   #idleTimer: Event | null = null
   #startedAt = 0
+  /** The partition whose home the current statement uses. */
+  #partition: number | undefined
 
   constructor(server: Server, socket: Socket) {
     this.server = server
@@ -159,14 +162,16 @@ export class OpenSession implements Session {
     world.onSessionEvent?.({ ...event, server: this.server.name, session: this.pid, atMs: world.now })
   }
 
-  #execute({ text, run, isControl }: ParsedStatement, values: readonly (string | null)[], onResult: (result: Result) => void): void {
-    world.onLog?.(world.now, `${this.host} SQL ${text.replaceAll('\n', ' ')} ${JSON.stringify(values)}`)
+  #execute(statement: ParsedStatement, values: readonly (string | null)[], onResult: (result: Result) => void): void {
+    const { text, run, isControl, partition, sentText = text } = statement
+    this.#partition = partition
+    world.onLog?.(world.now, `${this.host} SQL ${sentText.replaceAll('\n', ' ')} ${JSON.stringify(values)}`)
     if (!isControl) {
       this.assertNotAborted()
       this.transaction ??= new Transaction(this.host, true)
     }
     this.#startedAt = world.now
-    if (world.onSessionEvent !== null) this.#emit({ kind: 'asked', text, values })
+    if (world.onSessionEvent !== null) this.#emit({ kind: 'asked', text: sentText, values })
     this.#drive(run(this, values), (result) => {
       if (world.onSessionEvent !== null) this.#emit(resultEventOf(result))
       onResult(result)
@@ -293,7 +298,7 @@ export class OpenSession implements Session {
   *lock(table: string, key: Key, shared = false): Generator<Wait, void, void> {
     const { server, transaction } = this
     if (transaction === null) return
-    const name = `${table}/${key}`
+    const name = `${storedName(table, this.#partition)}/${key}`
     if (shared) transaction.sharedRowLocks.add(name)
     const lock = server.locks.tryAcquire(name, transaction, shared)
     if (lock !== null) yield (resume) => this.#waitFor(lock, { transaction, shared }, resume)
@@ -353,15 +358,21 @@ export class OpenSession implements Session {
   // The following methods read and write rows as the current transaction sees them.
 
   get(table: string, key: Key): Row | undefined {
-    const own = this.transaction?.changes.get(table)?.get(key)
-    return own === undefined ? this.server.table(table).get(key) : (own ?? undefined)
+    const name = storedName(table, this.#partition)
+    const own = this.transaction?.changes.get(name)?.get(key)
+    return own === undefined ? this.server.table(name).get(key) : (own ?? undefined)
   }
 
   all(table: string): Row[] {
-    const own = this.transaction?.changes.get(table)
-    const rows = this.server.table(table)
+    const name = storedName(table, this.#partition)
+    const own = this.transaction?.changes.get(name)
+    const rows = this.server.table(name)
     if (own === undefined) return [...rows.values()]
     return [...new Map<Key, Row | null>([...rows, ...own]).values()].filter((row) => row !== null)
+  }
+
+  write(table: string, key: Key, row: Row | null): void {
+    this.transaction?.write(storedName(table, this.#partition), key, row)
   }
 
   /**
@@ -374,7 +385,7 @@ export class OpenSession implements Session {
     if (before !== undefined && onConflict === undefined)
       throw new SqlError('23505', `duplicate key value violates unique constraint "${constraint}"`, constraint)
     const written = before === undefined ? row : (onConflict?.(before) ?? null)
-    if (written !== null) this.transaction?.write(table, key, written)
+    if (written !== null) this.write(table, key, written)
     return written !== null
   }
 
@@ -387,7 +398,7 @@ export class OpenSession implements Session {
     const row = this.get(table, key)
     const changed = row === undefined ? undefined : next(row)
     if (row === undefined || changed === undefined) return null
-    this.transaction?.write(table, key, changed)
+    this.write(table, key, changed)
     return row
   }
 }

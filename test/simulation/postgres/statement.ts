@@ -3,6 +3,7 @@
  * text is rejected with an error, so an unsupported statement causes a violation instead of a wrong result.
  */
 import type { Result, Server, Session, Statement, Values } from './contract.ts'
+import { withoutSchema } from './schemas.ts'
 import { SqlError } from './transaction.ts'
 import { columnsOf, type Row } from './wire.ts'
 
@@ -19,6 +20,9 @@ export interface ParsedStatement {
   readonly run: Statement
   /** True if the statement begins or ends a transaction, or changes a setting. All other statements run inside a transaction. */
   readonly isControl: boolean
+  /** Present if the statement uses the home of a partition. `text` then names the default schema, and `sentText` the real one. */
+  readonly partition?: number
+  readonly sentText?: string
 }
 
 const statements = new Map<string, ParsedStatement>()
@@ -42,7 +46,13 @@ export function registerParser(parser: Parser): void {
   parsers.push(parser)
 }
 
-export function parseStatement(text: string, server: Server): ParsedStatement {
+export function parseStatement(sentText: string, server: Server): ParsedStatement {
+  const { partition, plainText } = withoutSchema(sentText)
+  const statement = parsePlain(plainText, server)
+  return partition === undefined ? statement : { ...statement, partition, sentText }
+}
+
+function parsePlain(text: string, server: Server): ParsedStatement {
   const cached = statements.get(text)
   if (cached !== undefined) return cached
   for (const { pattern, make, isControl } of patterns) {

@@ -14,6 +14,7 @@ import { lossReport } from './loss-report.ts'
 import { once } from './once.ts'
 import { oneOwner } from './one-owner.ts'
 import { order } from './order.ts'
+import { placementSettles, uniquePosition } from './partitions.ts'
 import { callAfterCommit, noCancelledCall, realResult, sameCallId } from './perform.ts'
 import { boundedWait } from './bounded-wait.ts'
 import type { Command, MakeRule, Rule } from './rule.ts'
@@ -48,6 +49,8 @@ export const rules: Readonly<Record<string, MakeRule>> = {
   'call-id': sameCallId,
   'call-cancelled': noCancelledCall,
   'call-result': realResult,
+  'position': uniquePosition,
+  'placement': placementSettles,
 }
 
 export function rulesOf(world: World): Required<Rule> {

@@ -48,16 +48,20 @@ export const notEarly = followUpRule(({ sent, clock }, violated) => {
   }
 })
 
-/** The follow-ups of a key that have no delay and no `perform` are applied in the order of their sends. A dead letter loses its place. */
-export const sentOrder = followUpRule(({ sent, deadIds }, violated) => {
+/**
+ * The follow-ups that one partition sends to a key are applied in the order of their sends, if they have no delay and no
+ * `perform`. A dead letter loses its place.
+ */
+export const sentOrder = followUpRule(({ sent, deadIds, partitionOf }, violated) => {
   const last = new Map<string, SentTask>()
   for (const followUp of sent.values()) {
-    const { task } = followUp
+    const { task, cause } = followUp
     const [run] = followUp.runs
     if (run === undefined || task.afterMs || task.kind === 'call' || deadIds.has(run.id)) continue
-    const before = last.get(task.key)
+    const route = `${partitionOf(cause.task?.key ?? '')} ${task.key}`
+    const before = last.get(route)
     if (before?.runs.some(({ number }) => number > run.number)) violated(`${task.label} overtook ${before.task.label} of '${task.key}'`)
-    last.set(task.key, followUp)
+    last.set(route, followUp)
   }
 })
 

@@ -49,6 +49,8 @@ export interface FinalState {
   readonly runs: readonly Run[]
   /** Null if the history has no follow-ups. */
   readonly followUps: FollowUpTrace | null
+  /** Null if the app has no partitions. */
+  readonly partitions: PartitionTrace | null
 }
 
 /** Describes the changes that were lost when a server failed over to a lagging standby. */
@@ -61,7 +63,8 @@ export interface FailoverLoss {
   readonly survivingIds: ReadonlySet<string>
   /** The counter values after the failover. */
   readonly counters: ReadonlyMap<string, number>
-  readonly epoch: number
+  /** Returns the epoch of a home after the failover. `partition` is undefined in an app without partitions. */
+  readonly epochOf: (partition: number | undefined) => number
 }
 
 /** What is unavailable for a long time: a node, a server other than home, or the route from the owner to such a server. */
@@ -96,3 +99,10 @@ export interface Rule {
 }
 
 export type MakeRule = (violated: (what: string) => void) => Rule
+
+export interface PartitionTrace {
+  readonly count: number
+  readonly steps: readonly { readonly id: string; readonly key: string; readonly position: number }[]
+  /** Says what was wrong with the placement when the time to settle was over. Null if placement has settled. */
+  readonly unsettled: string | null
+}

@@ -9,7 +9,7 @@ import { useResource } from '../../state/resource.ts'
 import { formatMs, formatNumber } from '../../format.ts'
 import { Chart, type ChartKind } from './chart.tsx'
 import { Health } from './health.tsx'
-import { HotKeys, Nodes, OwnerTime, Queries } from './tables.tsx'
+import { HotKeys, Nodes, OwnerTime, Partitions, Queries } from './tables.tsx'
 
 const ranges = [1, 5, 15].map((minutes) => [minutes * 60_000, `${minutes} min`] as const)
 const keptMs = 15 * 60_000
@@ -63,8 +63,9 @@ export function OverviewPage() {
       </Loaded>
       <div class="columns wide-first">
         <div class="stack">
-          {activity.data !== undefined && <OwnerTime commands={activity.data.commands} />}
+          {activity.data !== undefined && <OwnerTime {...activity.data} />}
           {!isUnreachable && <Nodes />}
+          {!isUnreachable && activity.data?.missingPartitions && <Partitions missing={activity.data.missingPartitions} />}
         </div>
         {activity.data !== undefined && (
           <div class="stack">

@@ -1,7 +1,8 @@
 /** The tables of the overview. */
 import type { NodeStatus } from '../../../link/contract.ts'
 import type { Activity, QueryActivity } from '../../../link/history-contract.ts'
-import { formatElapsed } from '../../../std/text/format.ts'
+import type { PartitionView } from '../../../link/partition-contract.ts'
+import { formatCount, formatElapsed } from '../../../std/text/format.ts'
 import { Badge, Card } from '../../components/layout.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
 import { get } from '../../state/api.ts'
@@ -20,10 +21,13 @@ function Share({ share }: { readonly share: number }) {
   )
 }
 
-export function OwnerTime({ commands }: Pick<Activity, 'commands'>) {
+export function OwnerTime({ commands, missingPartitions }: Pick<Activity, 'commands' | 'missingPartitions'>) {
+  const about = missingPartitions
+    ? 'The mean of all partitions. A slow handler delays every command of its partition.'
+    : 'One owner runs all handlers, so a slow handler delays every command.'
   const hasPerform = commands.some(({ performMs }) => performMs !== null)
   return (
-    <Card title="Where the time goes" about="One owner runs all handlers, so a slow handler delays every command.">
+    <Card title="Where the time goes" about={about}>
       {commands.length === 0 ? (
         <Empty icon="pulse" title="No commands in the last minute">
           <a href={linkTo('api')}>Send a command</a>
@@ -155,6 +159,48 @@ export function Nodes() {
                   <td>{state === 'gone' ? '–' : owner ? 'owner' : 'standby'}</td>
                   <td class="optional">{version}</td>
                   <td class="optional mono">{url ?? '–'}</td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        )}
+      </Loaded>
+    </Card>
+  )
+}
+
+const partitionTones = { ready: 'good', waiting: 'warn', unavailable: 'bad' } as const
+
+/** `missing` are the partitions that the charts leave out. The doctor's report above explains the problem of a partition. */
+export function Partitions({ missing }: { readonly missing: readonly number[] }) {
+  const resource = useResource('partitions', 2_000, () => get<{ partitions: PartitionView[] }>('partitions'))
+  const note = missing.length === 0 ? '' : ` The charts leave out the partitions that do not respond: ${missing.join(', ')}.`
+  return (
+    <Card title="Partitions" about={`A skew of 1 is an even share of the load.${note}`}>
+      <Loaded resource={resource}>
+        {({ partitions }) => (
+          <table>
+            <thead>
+              <tr>
+                <th>No.</th>
+                <th class="grows">Owner</th>
+                <th>State</th>
+                <th class="number optional">Backlog</th>
+                <th class="number optional">Per second</th>
+                <th class="number">Skew</th>
+              </tr>
+            </thead>
+            <tbody>
+              {partitions.map(({ partition, owner, state, backlog, perSecond, skew }) => (
+                <tr key={partition}>
+                  <td>{partition}</td>
+                  <td class="grows mono">{owner ?? '–'}</td>
+                  <td>
+                    <Badge tone={partitionTones[state]}>{state}</Badge>
+                  </td>
+                  <td class="number optional">{formatCount(backlog)}</td>
+                  <td class="number optional">{formatCount(perSecond)}</td>
+                  <td class="number">{skew?.toFixed(2) ?? '–'}</td>
                 </tr>
               ))}
             </tbody>

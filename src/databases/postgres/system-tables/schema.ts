@@ -33,6 +33,12 @@ import { quoteIdentifier } from '../../../std/text/sql-names.ts'
  */
 const defaultPrefix = ' headrace.headrace_'
 
+/** Makes a statement use the tables of the home in another schema than the connection's own. */
+export const inHomeSchema = (schema: string, part: PipelineStatement): PipelineStatement => ({
+  ...part,
+  text: part.text.replaceAll(defaultPrefix, () => ` ${quoteIdentifier(schema)}.headrace_`),
+})
+
 /** Catalog information about Headrace's existing tables: whether the account can access them, and which layout they have. */
 export interface SchemaAccess {
   /** The GRANT statement that the account needs in order to use the schema, or null if the account already has that privilege. */
@@ -152,7 +158,8 @@ export class SystemSchema {
       }
       const { schema } = location
       const { usage, hidden, isFirstLayout } = await this.readAccess(connection, schema)
-      if (usage !== null) throw new HeadraceError('engine-refused', `${database} ${usageProblem(schema)} ${usage}`, { details })
+      const remedy = partitionSchemaPattern.test(schema) ? partitionAccessRemedy : usage
+      if (usage !== null) throw new HeadraceError('engine-refused', `${database} ${usageProblem(schema)} ${remedy}`, { details })
       refuseRowSecurity(database, hidden)
       this.#encoding = await encodingOf(connection, this.#deadlineMs)
       this.#schema = schema
@@ -180,6 +187,11 @@ export class SystemSchema {
     )
   }
 
+  /** Like `inHomeSchema`, for a statement whose values may contain characters that the database's encoding lacks. */
+  inHome(schema: string, part: PipelineStatement): PipelineStatement {
+    return inHomeSchema(schema, { ...part, values: this.#encodeValues(part) })
+  }
+
   #encodeValues({ text, values }: PipelineStatement): PipelineStatement['values'] {
     if (this.#encoding.isComplete) return values
     const backslashAt = (index: number): string => (text.includes(`$${index + 1}::text[]`) ? '\\\\' : '\\')
@@ -203,6 +215,12 @@ export class SystemSchema {
 
 export const usageProblem = (schema: string): string =>
   `does not allow its user to use the schema ${schema}, which contains Headrace's tables.`
+
+/** Matches the schema of a partition's home (`home/postgres/partition-layout.ts`). */
+const partitionSchemaPattern = /_g\d+_p\d+$/
+
+export const partitionAccessRemedy =
+  "Run headrace migrate with the account that owns the tables. Each partition then gets the privileges that are granted on Headrace's other tables."
 
 const refusalCodes: ReadonlySet<string> = new Set(['tables-missing', 'tables-outdated', 'engine-refused'])
 

@@ -1,6 +1,6 @@
 /** Defines Headrace's own tables in PostgreSQL, including the tables of home, as migration steps (`connections/migration-steps.ts`). */
-import { defaultSchema, type TableGroup, schemasFor } from '../../../connections/postgres/schema.ts'
-import { postgresScript, raise, stepLocks } from '../../../connections/postgres/migration-steps.ts'
+import { defaultSchema, nameLiteral, type TableGroup, schemasFor } from '../../../connections/postgres/schema.ts'
+import { createSchemaSql, postgresScript, raise, stepLocks } from '../../../connections/postgres/migration-steps.ts'
 import { sqlLiteral, type Tables, type VersionRecord } from '../../../connections/migration-steps.ts'
 import { claimGidOf, claimPrefix } from '../../sql/ownership-claim-key.ts'
 import { systemTablesSql, tablePrivileges, versionInMeta, withAppSchema } from '../../sql/system-tables.ts'
@@ -91,7 +91,7 @@ const ownershipCheckSql = (app: string | undefined): string =>
     : `is_ours := null;
   begin
     execute format(${sqlLiteral(`select ${isClaimedSql(app, '%I.headrace_decision')}`)}, other) into is_ours;
-    execute format('select coalesce((select app = $1 from %I.headrace_home), $2)', other) into is_ours using ${sqlLiteral(app)}, is_ours;
+    execute format('select coalesce((select split_part(app, '' '', 1) = $1 from %I.headrace_home), $2)', other) into is_ours using ${sqlLiteral(app)}, is_ours;
   exception when insufficient_privilege or undefined_table then null;
   end;`
 
@@ -177,6 +177,31 @@ export const upgradeScript = (schema: string): string =>
 export const stepsScript = (schema: string, lockWaitMs: number): string =>
   `begin; ${migrationLockSql} set local lock_timeout = ${lockWaitMs}; set local search_path = ${quoteIdentifier(schema)};
 ${postgresScript(systemTables, stepLocks.database)}commit;`
+
+/**
+ * Builds a script that creates or upgrades the tables of a partition's home. Every role gets the privileges that it has
+ * on the same tables in the schema `root`, and the owner of those tables also owns the new ones.
+ */
+export const partitionScript = (schema: string, root: string, lockWaitMs: number): string =>
+  `begin; ${migrationLockSql} set local lock_timeout = ${lockWaitMs};
+do $schema$ declare headrace_schema text := ${nameLiteral(schema)}; begin
+if to_regnamespace(quote_ident(headrace_schema)) is null and not has_database_privilege(current_database(), 'create') then
+  ${raise('The account may not create the schema % for a partition. Run headrace migrate with an account that may create schemas.', 'headrace_schema')}
+end if;
+${createSchemaSql} end $schema$;
+set local search_path = ${quoteIdentifier(schema)};
+${postgresScript(systemTables, stepLocks.database)}
+do $access$ declare given record; begin
+for given in select own.oid::regclass as name, privilege_type, grantee, grantee = model.relowner as is_owner
+  from pg_class own join pg_class model using (relname, relkind), aclexplode(coalesce(model.relacl, acldefault('r', model.relowner)))
+  where own.relkind = 'r' and own.relnamespace = to_regnamespace(quote_ident(${nameLiteral(schema)}))
+    and model.relnamespace = to_regnamespace(quote_ident(${nameLiteral(root)})) and grantee not in (0, own.relowner)
+loop
+  execute format('grant %s on schema %I to %s', case when given.is_owner then 'all' else 'usage' end, ${nameLiteral(schema)}, given.grantee::regrole);
+  execute format('grant %s on %s to %s', given.privilege_type, given.name, given.grantee::regrole);
+  if given.is_owner and pg_has_role(given.grantee, 'usage') then execute format('alter table %s owner to %s', given.name, given.grantee::regrole); end if;
+end loop;
+end $access$; commit;`
 
 export const homeStepsProblem = 'has the tables of an earlier Headrace, and its user may not upgrade them for a home.'
 export const homeStepsRemedy =

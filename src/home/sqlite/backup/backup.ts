@@ -45,9 +45,11 @@ export const sumsFile = 'SHA256SUMS'
 const startWaitMsMax = 10_000
 const startPauseMs = 20
 
+export type CopiedCounts = Pick<HomeCounts, 'outcomes' | 'waiting' | 'dead' | 'followUps'>
+
 export interface BackupResult {
   readonly files: readonly { readonly name: string; readonly bytes: number }[]
-  readonly counts: HomeCounts
+  readonly counts: CopiedCounts
   /** The name of the queue that the app's commands go through, or null if there is none. The backup does not include the queue. */
   readonly queue: string | null
 }
@@ -56,6 +58,11 @@ export interface BackupResult {
 interface FileSnapshot extends FileOptions {
   readonly snapshot: Snapshot
   readonly marker: FileMarker | null
+}
+
+export interface HomeSnapshots {
+  readonly snapshots: readonly FileSnapshot[]
+  readonly isRunning: boolean
 }
 
 /** Returns the locations of the app's databases, as stored in the given home file. */
@@ -72,47 +79,61 @@ export function locationsOf(home: string): DatabaseLocation[] {
  * Backs up the app that has the given home file. The app may be running, but not in this process. `folder` must be new
  * or empty. Throws the same errors with which a start would refuse the files.
  */
-export async function copyApp(home: string, folder: string, onProgress: OnProgress = () => {}): Promise<BackupResult> {
+export function copyApp(home: string, folder: string, onProgress: OnProgress = () => {}): Promise<BackupResult> {
+  return createAtomically(folder, async (unfinished) => copySnapshots(await takeSnapshots(resolve(home)), unfinished, onProgress))
+}
+
+/** Lets `fill` write a backup into a temporary folder, and then gives that folder its final name. */
+export async function createAtomically(folder: string, fill: (unfinished: string) => Promise<BackupResult>): Promise<BackupResult> {
   const parent = dirname(resolve(folder))
   makeFolder(parent)
   const unfinished = makeTemporaryFolder(join(parent, `${basename(folder)}.unfinished-`))
   try {
-    const { snapshots, isRunning } = await takeSnapshots(resolve(home))
-    const copies = snapshots.map(({ name }) => ({ name, path: join(unfinished, `${name}.sqlite`), schema: null }))
-    try {
-      const count = countBytes(
-        onProgress,
-        'copying',
-        snapshots.map(({ snapshot }) => snapshot.bytes),
-      )
-      // Copy home first. Every write of the app goes to home's WAL, which keeps growing while the snapshot is open.
-      for (const [index, { snapshot }] of [...snapshots.entries()].reverse()) {
-        await writeChunks(snapshot.chunks(), (copies[index] as FileOptions).path, {
-          isAppRunning: isRunning,
-          onChunk: ({ length }) => count(length),
-        })
-        if (isRunning) snapshot.checkpointWal()
-        snapshot.close()
-        crashPoint('backup.between-files')
-      }
-    } finally {
-      for (const { snapshot } of snapshots) snapshot.close()
-    }
-    const counts = await finalizeCopies(copies, onProgress)
-    const sums = await sumsOf(copies, isRunning, onProgress)
-    await verifyCopies(copies, createThrottle(isRunning), onProgress)
-    writeFile(join(unfinished, sumsFile), sums)
-    fsyncPath(join(unfinished, sumsFile))
+    const result = await fill(unfinished)
     fsyncPath(unfinished)
     crashPoint('backup.before-end')
-    const files = copies.map(({ name, path }) => ({ name, bytes: statSync(path).size }))
     renameSync(unfinished, folder)
     fsyncPath(parent)
-    return { files, counts, queue: snapshots.at(-1)?.marker?.queue ?? null }
+    return result
   } catch (error) {
     rmSync(unfinished, { recursive: true, force: true })
     throw copyError(error)
   }
+}
+
+/** Copies the snapshots of one home and its files into a folder, and verifies the copies. Closes the snapshots. */
+export async function copySnapshots(
+  { snapshots, isRunning }: HomeSnapshots,
+  folder: string,
+  onProgress: OnProgress,
+): Promise<BackupResult> {
+  const copies = snapshots.map(({ name }) => ({ name, path: join(folder, `${name}.sqlite`), schema: null }))
+  try {
+    const count = countBytes(
+      onProgress,
+      'copying',
+      snapshots.map(({ snapshot }) => snapshot.bytes),
+    )
+    // Copy home first. Every write of the app goes to home's WAL, which keeps growing while the snapshot is open.
+    for (const [index, { snapshot }] of [...snapshots.entries()].reverse()) {
+      await writeChunks(snapshot.chunks(), (copies[index] as FileOptions).path, {
+        isAppRunning: isRunning,
+        onChunk: ({ length }) => count(length),
+      })
+      if (isRunning) snapshot.checkpointWal()
+      snapshot.close()
+      crashPoint('backup.between-files')
+    }
+  } finally {
+    for (const { snapshot } of snapshots) snapshot.close()
+  }
+  const counts = await finalizeCopies(copies, onProgress)
+  const sums = await sumsOf(copies, isRunning, onProgress)
+  await verifyCopies(copies, createThrottle(isRunning), onProgress)
+  writeFile(join(folder, sumsFile), sums)
+  fsyncPath(join(folder, sumsFile))
+  const files = copies.map(({ name, path }) => ({ name, bytes: statSync(path).size }))
+  return { files, counts, queue: snapshots.at(-1)?.marker?.queue ?? null }
 }
 
 /** Converts an error from SQLite or the file system during a backup or restore to a `HeadraceError`. */
@@ -156,7 +177,7 @@ function removeWal(path: string): void {
 }
 
 /** Takes a snapshot of each of the app's SQLite files. Home's snapshot is last in the list. */
-async function takeSnapshots(home: string): Promise<{ readonly snapshots: readonly FileSnapshot[]; readonly isRunning: boolean }> {
+export async function takeSnapshots(home: string): Promise<HomeSnapshots> {
   // Each attempt to snapshot the SQLite files checks again whether the app is running, because an app that is starting may be
   // killed between attempts.
   for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {

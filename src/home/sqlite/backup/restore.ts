@@ -16,6 +16,7 @@ import { lockHomeAfterReaders } from '../lock.ts'
 import { openImmutable, readMarker } from '../last-batch-marker.ts'
 import { readChunks, writeChunks } from './chunked-copy.ts'
 import { readLocations } from '../database-locations.ts'
+import { partitionCountIn } from '../read-only-home.ts'
 import { countBytes, type OnProgress } from './progress.ts'
 import { finishReplacement, replaceFiles } from './atomic-replace.ts'
 
@@ -50,11 +51,26 @@ export function filesOfCopy(folder: string, dataDir: string): RestoredFile[] {
   }
 }
 
+/** Returns the number of partitions of the app that a copied home belongs to, or undefined if that app has none. */
+export function partitionCountOfCopy(files: readonly RestoredFile[]): number | undefined {
+  const reader = openImmutable((files.at(-1) as RestoredFile).copy)
+  try {
+    return partitionCountIn(reader)
+  } finally {
+    reader.close()
+  }
+}
+
 /**
  * Replaces the app's files with the files of a backup. Throws 'data-in-use' if a node is running on the existing files.
- * Also throws the errors with which a start would refuse the backup's files.
+ * Also throws the errors with which a start would refuse the backup's files. `beforeReplace` is called once the
+ * new files are ready. If it rejects, nothing is changed.
  */
-export async function restoreApp(files: readonly RestoredFile[], onProgress: OnProgress = () => {}): Promise<HomeCounts> {
+export async function restoreApp(
+  files: readonly RestoredFile[],
+  onProgress: OnProgress = () => {},
+  beforeReplace: () => Promise<void> = async () => {},
+): Promise<HomeCounts> {
   const home = files.at(-1) as RestoredFile
   for (const { path } of files) makeFolderForOwner(dirname(path))
   const release = await lockHomeAfterReaders(home.path)
@@ -85,6 +101,7 @@ export async function restoreApp(files: readonly RestoredFile[], onProgress: OnP
       const counts = await finalizeCopies(fresh, onProgress)
       // Home's lock protects only the files in home's folder. For each file in another folder, check that no program has it open.
       for (const { path } of files) if (dirname(path) !== dirname(home.path)) refuseOpen(path)
+      await beforeReplace()
       return counts
     } catch (error) {
       clear()
@@ -147,6 +164,6 @@ function isHome(path: string): boolean {
   }
 }
 
-function corruptBackupError(folder: string, why: string): HeadraceError {
+export function corruptBackupError(folder: string, why: string): HeadraceError {
   return new HeadraceError('data-corrupt', `${folder} is not an intact backup: ${why}. Use another backup; nothing was changed.`)
 }

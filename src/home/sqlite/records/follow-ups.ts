@@ -42,13 +42,14 @@ export class FollowUps {
     if (this.#hasTables) this.size = (file.statement('select count(*) as n from headrace_follow_up').get() as { n: number }).n
   }
 
-  change({ deleteNumbers, deleteNames, insert, schedules, allowsPerform }: FollowUpChanges): void {
+  change({ deleteNumbers, deleteNames, insert, schedules, positions, allowsPerform }: FollowUpChanges): void {
     const deleted = this.#delete('number', deleteNumbers) + this.#delete('name', deleteNames)
     this.#file.insertRows(
       'insert into headrace_follow_up (number, lane, due, name, command, body, crc)',
       insert.map(({ number, due, ...body }) => [number, body.lane, due, body.name ?? null, body.command, ...withChecksum(body, number)]),
     )
     if (schedules !== undefined) this.#setState('schedules', schedules)
+    if (positions !== undefined) this.#file.statement('replace into headrace_position values (1, ?, ?)').run(...withChecksum(positions))
     if (allowsPerform === true) this.#setState('location', realpathSync(this.#file.path))
     this.#file.afterCommit(() => {
       this.size += insert.length - deleted

@@ -1,0 +1,66 @@
+/** Validates the options `partitions` and `partitionBy` of an app, and the features that the app combines with them. */
+import type { DatabaseHandle } from '../databases/contract.ts'
+import type { ParticipantHandle } from '../databases/participant-contract.ts'
+import { serverDatabaseOf } from '../databases/server-database.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import { checkInteger } from '../std/options/bounds.ts'
+import type { AnyCommand } from './command.ts'
+import type { AnyQuery } from './query.ts'
+import { partitionsMax } from './routing.ts'
+
+/** The parts of an app's definition that partitions depend on. */
+interface Definition {
+  readonly commands: ReadonlyMap<string, AnyCommand>
+  readonly queries: ReadonlyMap<string, AnyQuery>
+  readonly databases: readonly DatabaseHandle[]
+  readonly queue: unknown
+  readonly log?: unknown
+}
+
+/** Returns the handles of the app's shards, in order, or undefined if the app has no shards. */
+export const shardsOf = (databases: readonly DatabaseHandle[]): readonly ParticipantHandle[] | undefined =>
+  databases.map((handle) => (handle as ParticipantHandle).shards).find((shards) => shards !== undefined)
+
+/** Returns true if all partitions use the same tables, because the app's database is one PostgreSQL database. */
+export const sharesTables = (databases: readonly DatabaseHandle[]): boolean =>
+  databases.some(({ engine }) => engine === 'postgres') && shardsOf(databases) === undefined
+
+/** Returns the number of partitions that the app declares. Throws 'option-invalid'. */
+export function partitionCountOf(partitions: number | undefined, databases: readonly DatabaseHandle[]): number {
+  if (partitions !== undefined) checkInteger('partitions', partitions, 1, partitionsMax)
+  const count = shardsOf(databases)?.length ?? partitions ?? 1
+  if (count === (partitions ?? count)) return count
+  throw new HeadraceError(
+    'option-invalid',
+    `partitions is ${partitions}, but the app's database has ${count} urls. Each shard is one partition, so leave partitions out.`,
+  )
+}
+
+/** Throws 'app-invalid' unless the app can run in partitions. */
+export function checkPartitionable({ commands, queries, databases, queue, log = null }: Definition): void {
+  const refuse = (message: string): never => {
+    throw new HeadraceError('app-invalid', message)
+  }
+  if (new Set(databases.map(serverDatabaseOf)).size > 1)
+    refuse(
+      `Partitions cannot be combined with several databases (${databases.map(({ name }) => name).join(', ')}). Put the tables into one database, or run the app without partitions.`,
+    )
+  const other = databases.find(({ engine }) => engine !== 'postgres' && engine !== 'sqlite')
+  if (other !== undefined)
+    refuse(`Partitions need PostgreSQL or SQLite, but '${other.name}' is ${other.engine}. Run the app without partitions.`)
+  if (queue !== null || log !== null)
+    refuse(
+      'Partitions cannot be combined with a queue or a log in front of the app. Remove queue and --queue. Events can go to events.queue.',
+    )
+  const remedy = "Add partitionBy: 'tenant', or the name of a field of its input. partitionBy of the app sets the default."
+  for (const { name, options } of commands.values())
+    if (options.partitionBy === undefined) refuse(`The app has partitions, but command '${name}' has no partitionBy. ${remedy}`)
+  if (sharesTables(databases)) return
+  for (const { name, definition } of queries.values())
+    if (definition.partitionBy === undefined)
+      refuse(`Each partition has its own database, but query '${name}' has no partitionBy that selects one. ${remedy}`)
+}
+
+/** Returns the `partitionBy` of each command. The app must have passed `checkPartitionable`. */
+export const routingRulesOf = ({ commands }: Definition): Record<string, string> =>
+  Object.fromEntries([...commands.values()].map(({ name, options }) => [name, options.partitionBy as string]))

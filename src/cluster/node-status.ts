@@ -1,0 +1,84 @@
+/** Describes the nodes that share a home to operators and load balancers. */
+import { isIPv6 } from 'node:net'
+import { nodeFindings } from '../link/cluster-diagnostics.ts'
+import type { NodeAddress, NodeStatus } from '../link/contract.ts'
+import { asSentence, finding, quotedCharactersMax } from '../link/doctor-report-contract.ts'
+import type { DetectedProblem } from '../owner/health/problem-log.ts'
+import { pause } from '../std/async/backoff.ts'
+import type { Lifetime } from '../std/async/lifetime.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
+import type { HeartbeatLoop } from './heartbeat-loop.ts'
+import { proofMsMax } from './peer-challenge.ts'
+
+/** A node is listed as 'gone' after this long without a heartbeat, in milliseconds. */
+const silentMsMax = 2_000
+/** The poll interval while this node waits for other nodes to prove that they use the same database, in milliseconds. */
+const challengePollMs = 25
+
+export type NodeUrls = Pick<NodeStatus, 'url' | 'operationsUrl' | 'ownServer'>
+
+/** Returns the URLs to publish. If the server listens on all interfaces, they get `host`, at which other nodes reach this node. */
+export function urlsOf([url, operationsUrl, ownServer]: NodeAddress, host = '0.0.0.0'): NodeUrls {
+  const toPublicUrl = (listenUrl: string): string => listenUrl.replace('//0.0.0.0:', `//${isIPv6(host) ? `[${host}]` : host}:`)
+  return {
+    url: toPublicUrl(url),
+    ...(operationsUrl === undefined ? {} : { operationsUrl: operationsUrl && toPublicUrl(operationsUrl) }),
+    ...(ownServer && { ownServer }),
+  }
+}
+
+/**
+ * Lists the nodes, after waiting briefly for them to prove that they use this database. Without the wait, a node that
+ * has just started would be listed as 'gone', and would list the other nodes as 'gone'.
+ */
+export async function listNodes(heartbeats: HeartbeatLoop, lifetime: Lifetime): Promise<NodeStatus[]> {
+  const until = performance.now() + proofMsMax
+  while (heartbeats.peerChallenge.hasPendingProof && performance.now() < until && !lifetime.isClosed) {
+    heartbeats.trigger()
+    await pause(challengePollMs, lifetime.signal)
+  }
+  return nodeStatusesOf(heartbeats)
+}
+
+/**
+ * Returns the current problems of the cluster. While home is unreachable, only that problem is reported, because the
+ * information about the other nodes is stale.
+ */
+export function detectClusterProblems(heartbeats: HeartbeatLoop): DetectedProblem[] {
+  if (heartbeats.lastError === null)
+    return nodeFindings(nodeStatusesOf(heartbeats)).flatMap((found) =>
+      found.level === 'error' ? [{ check: found.check, explain: () => [found] }] : [],
+    )
+  const found = `This node cannot reach home. ${asSentence(errorMessage(heartbeats.lastError, quotedCharactersMax))}`
+  const remedy = "Check home's database server, and the network between that server and this node."
+  return [{ check: 'database', hides: ['owner', 'nodes'], explain: () => [finding('database', 'error', found, remedy)] }]
+}
+
+/**
+ * Returns the status of each node. A node that has not proved that it uses this database is listed without URLs,
+ * because balancers and load tests send requests to the listed URLs.
+ */
+function nodeStatusesOf({ clusterState: { ownership, batch, nodes }, failureDetector, peerChallenge }: HeartbeatLoop): NodeStatus[] {
+  return nodes.map((node) => {
+    const { name, draining, about } = node
+    const { version, seen } = about
+    const isProven = peerChallenge.isProven(node)
+    const { url, operationsUrl, ownServer }: NodeUrls = isProven ? about : { url: null }
+    const silentMs = Math.round(failureDetector.silentMs(name))
+    const partitions = about.partitions?.processes.flatMap(({ partition, state }) => (state === 'owner' ? [partition] : []))
+    const owner = partitions === undefined ? ownership?.node === name && !ownership.closed : partitions.length > 0
+    return {
+      name,
+      url,
+      ...(operationsUrl === undefined ? {} : { operationsUrl }),
+      ...(ownServer && { ownServer }),
+      state: !isProven || silentMs > silentMsMax ? 'gone' : draining ? 'draining' : 'ready',
+      owner,
+      epoch: owner && partitions === undefined ? (ownership?.epoch ?? null) : null,
+      lag: owner || seen === 0 ? 0 : Math.max(0, batch - seen),
+      version,
+      silentMs,
+      ...(partitions !== undefined && { partitions }),
+    }
+  })
+}

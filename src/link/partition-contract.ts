@@ -1,0 +1,44 @@
+/** The data that the processes of an app with partitions exchange over the link (see `src/partitions`). */
+import type { StoredFollowUp } from '../home/follow-up-contract.ts'
+import type { Layout } from '../home/partition-contract.ts'
+
+/** How to connect to the owner of a partition: a socket on this node, or an address with the pre-shared key in base64url. */
+export type Route = { readonly path: string } | { readonly host: string; readonly port: number; readonly key: string }
+
+/** Everything that an edge needs to send commands straight to the owners. */
+export interface Routes extends Layout {
+  /** Changes whenever another member changes. */
+  readonly version: string
+  /** The commands that callers can send to at least one live node. */
+  readonly commands: readonly string[]
+  /** The last known owner of each partition, or null if none has been known yet. */
+  readonly owners: readonly (Route | null)[]
+}
+
+/** Follow-ups that one partition has stored for another partition, in order of number. */
+export interface FollowUpPage {
+  readonly generation: number
+  readonly from: number
+  readonly to: number
+  readonly rows: readonly StoredFollowUp[]
+}
+
+/** What operators see of one partition. The figures are as old as the last heartbeat of the partition's owner. */
+export interface PartitionView {
+  readonly partition: number
+  /** The name of the node that owns the partition, or null if no node does. */
+  readonly owner: string | null
+  /**
+   * - 'ready': the partition accepts commands.
+   * - 'waiting': the partition is getting a new owner, and its commands wait for that owner.
+   * - 'unavailable': a command that is sent to this node would fail. `problem` gives the reason.
+   */
+  readonly state: 'ready' | 'waiting' | 'unavailable'
+  /** The number of accepted commands that have no outcome yet. */
+  readonly backlog: number
+  /** The number of commands per second that got an outcome in the last five seconds. */
+  readonly perSecond: number
+  /** `perSecond` divided by the mean of all partitions, so 1 is an even share. Null while the app is idle. */
+  readonly skew: number | null
+  readonly problem: string | null
+}

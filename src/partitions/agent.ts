@@ -1,0 +1,317 @@
+/**
+ * The agent is the part of a node that knows all partitions. It keeps the node in the cluster, runs the node's share of
+ * the partitions (`node-partitions.ts`), and gives the edges their routes. It is also the link for everything that
+ * does not belong to one partition: queries on shared tables, outcomes, and the requests of operators.
+ *
+ * Commands pass through the agent only if the app runs in the caller's process.
+ */
+import { randomUUID } from 'node:crypto'
+import { publicNamesOf } from '../app/command.ts'
+import { identityRule } from '../app/identify-caller.ts'
+import { routingRulesOf, sharesTables } from '../app/partitioning.ts'
+import { missingRoutingValueError, routingValueIn } from '../app/routing.ts'
+import { checkTables, type OpenAppOptions, type RunningApp } from '../cluster/open-app.ts'
+import { homeServerOf } from '../home/file-locations.ts'
+import type {
+  AppDescription,
+  Caller,
+  CommandAddress,
+  CommandMessage,
+  IdentityRule,
+  Operations,
+  OutcomeState,
+  OwnerStatus,
+  QueryMessage,
+  Readiness,
+  Sender,
+  Settled,
+  Taken,
+} from '../link/contract.ts'
+import { callOperation } from '../link/forward.ts'
+import type { FollowUpPage, Routes } from '../link/partition-contract.ts'
+import { Authenticator } from '../owner/authenticator.ts'
+import { closeEngines } from '../owner/command-queue/open.ts'
+import { checkSchedules } from '../owner/follow-ups/schedules.ts'
+import { ProblemLog } from '../owner/health/problem-log.ts'
+import { describeOwnedApp } from '../owner/owner.ts'
+import { Queries } from '../owner/queries/query-service.ts'
+import { pause } from '../std/async/backoff.ts'
+import { Coalescer } from '../std/async/coalescer.ts'
+import { deferred } from '../std/async/deferred.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { withTimeout } from '../std/async/timeout.ts'
+import { publish } from '../std/diagnostics.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import type { LiveNode, Member, Membership, StartPartition } from './contract.ts'
+import { fileMembership } from './file-membership.ts'
+import { NodePartitions } from './node-partitions.ts'
+import { agentOperations } from './operations/agent-operations.ts'
+import { OutcomeLookup } from './outcomes.ts'
+import { PartitionProblems } from './problems.ts'
+import { Router } from './router.ts'
+
+/** The longest time between two updates of the placement, and the longest wait of an edge for new routes, in milliseconds. */
+const updateMs = 200
+/** The interval at which a start or a stop checks whether it can go on, in milliseconds. */
+const pollMs = 20
+/** A start waits this long for all partitions to get an owner, in milliseconds. After that, the node goes on without the rest. */
+const startMsMax = 120_000
+/** An edge's report of unread calls counts for this long, in milliseconds. The edge repeats the report while it holds. */
+const unreadReportMs = 500
+/** The maximum time to wait for idle queue engines to close, in milliseconds. */
+const closeMsMax = 500
+
+export class Agent implements RunningApp {
+  readonly identity: IdentityRule | null
+  readonly operations: Required<Operations>
+  readonly #options: OpenAppOptions
+  readonly #membership: Membership
+  readonly #partitions: NodePartitions
+  readonly #router: Router
+  readonly #outcomes: OutcomeLookup
+  readonly #problems: PartitionProblems
+  readonly #authenticator: Authenticator
+  /** Null if each partition has its own database, and serves its own queries. */
+  #queries: Queries | null = null
+  /** Ends after the node has stopped. Until then, the routes stay up to date. */
+  readonly #running = new Lifetime()
+  readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
+  #routesChanged = deferred<void>()
+  #routesText = ''
+  #unreadReportedAt = Number.NEGATIVE_INFINITY
+  #state: OwnerStatus['state'] = 'starting'
+  #isJoined = false
+  #failure: HeadraceError | null = null
+
+  /** Resolves when every partition whose database responds has an owner. Throws if the layout does not fit, or a partition cannot start. */
+  static async open(options: OpenAppOptions, startPartition: StartPartition): Promise<Agent> {
+    if (options.previousOwner === null) await checkSchedules(options.definition)
+    const isOnServer = homeServerOf(options.definition) !== undefined
+    const server = isOnServer ? await import('./server-membership.ts') : null
+    const agent = new Agent(options, startPartition, server === null ? fileMembership : (...args) => new server.ServerMembership(...args))
+    try {
+      await agent.#start()
+      return agent
+    } catch (error) {
+      await agent.stop()
+      throw error
+    }
+  }
+
+  private constructor(
+    options: OpenAppOptions,
+    startPartition: StartPartition,
+    createMembership: (...args: [...Parameters<typeof fileMembership>, Member]) => Membership,
+  ) {
+    const { definition, nodeIdentity, identify } = options
+    const { nodeName: name = nodeIdentity.name, stopTimeoutMs, queriesMax } = definition.options
+    const declared = { count: definition.partitions ?? 1, rules: routingRulesOf(definition) }
+    const commands = publicNamesOf(definition.commands)
+    const member: Member = {
+      announcement: () => this.#partitions.announcement(),
+      hasUnreadCalls: () => this.#hasUnreadCalls,
+      isMoving: () => this.#partitions.isMoving,
+      onChange: () => this.#update(),
+    }
+    const membership = createMembership(options, name, declared, member)
+    const allPartitions = { ask: (message: QueryMessage) => this.ask(message), deliver: (page: FollowUpPage) => this.#deliver(page) }
+    this.#options = options
+    this.#membership = membership
+    this.identity = identityRule(definition)
+    this.#authenticator = new Authenticator(identify, queriesMax)
+    this.#router = new Router({ generation: 0, count: 1, rules: {} }, commands)
+    this.#outcomes = new OutcomeLookup(this.#router, () => this.#hasUnreadCalls || membership.mayHaveUndeliveredCommands)
+    this.#partitions = new NodePartitions({
+      app: definition.name,
+      name,
+      commands,
+      queries: [...definition.queries.keys()],
+      stopTimeoutMs,
+      membership,
+      start: (launch) => {
+        const isNodeStarting = this.#state === 'starting' && options.previousOwner === null
+        const mayResend = !isNodeStarting || membership.others.length > 0
+        return startPartition({ ...launch, isNodeStarting, mayResend }, { ...options, allPartitions })
+      },
+      onChange: member.onChange,
+      onFailure: (error) => this.#failIfFatal(error),
+    })
+    this.#problems = new PartitionProblems(membership, this.#partitions, this.#router)
+    this.operations = {
+      ...agentOperations({
+        options,
+        membership,
+        partitions: this.#partitions,
+        router: this.#router,
+        problems: this.#problems,
+        queries: () => this.#queries,
+        readiness: () => this.#readiness,
+      }),
+      routes: (version, hasUnreadCalls) => this.#nextRoutes(version, hasUnreadCalls),
+      deliver: allPartitions.deliver,
+    }
+  }
+
+  async #start(): Promise<void> {
+    const { definition, previousOwner, stopping } = this.#options
+    const membership = this.#membership
+    await membership.open()
+    if (sharesTables(definition.databases)) await this.#openQueries()
+    const { count } = membership.layout
+    const message = `The app has ${count} partitions, but its file declares ${definition.partitions ?? 1}. Set partitions: ${count}.`
+    if (count !== definition.partitions) publish('headrace:notice', () => ({ app: definition.name, level: 'warn', message }))
+    this.#isJoined = true
+    this.#running.every(updateMs, 'busy', () => this.#update())
+    this.#update()
+    const isServed = (): boolean =>
+      this.#router.links.every((link, index) => link.state === 'owned' || membership.problemOf(index) !== null)
+    // The edges of a restarted agent are waiting for their routes, and must not wait for the slowest partition.
+    if (previousOwner === null) await this.#waitUntil(() => this.#failure !== null || isServed(), startMsMax, stopping)
+    if (this.#failure !== null) throw this.#failure
+    this.#state = 'ready'
+    ProblemLog.watch(definition.name, this.#lifetime, () => this.#problems.detect())
+  }
+
+  /** Any partition may invalidate any result, so the cache asks all homes before it returns a result. */
+  async #openQueries(): Promise<void> {
+    const { definition, previousOwner, openLoader } = this.#options
+    const membership = this.#membership
+    if (previousOwner === null) await checkTables(this.#options)
+    const loader = await openLoader()
+    const refreshes = new Coalescer(async () => {
+      const keys = (await membership.invalidatedKeys?.()) ?? null
+      await (keys === null ? queries.clear() : queries.invalidate(new Set(keys)))
+    })
+    const queries: Queries = new Queries(
+      definition,
+      { load: (message, timeoutMs) => loader.load({ ...message, silences: membership.timeoutCount }, timeoutMs) },
+      () => refreshes.run(),
+    )
+    this.#queries = queries
+  }
+
+  async #waitUntil(isDone: () => boolean, ms: number, signal?: AbortSignal): Promise<void> {
+    const until = performance.now() + ms
+    while (!isDone() && performance.now() < until && signal?.aborted !== true) await pause(pollMs, signal)
+  }
+
+  #update(): void {
+    if (!this.#isJoined || this.#running.isClosed) return
+    const routes = this.#partitions.update()
+    const text = JSON.stringify(routes)
+    if (text !== this.#routesText) {
+      this.#routesText = text
+      this.#router.update({ ...routes, version: randomUUID() })
+      this.#routesChanged.resolve()
+      this.#routesChanged = deferred()
+    }
+    this.#problems.update()
+  }
+
+  /** No other node can take over a file, and a restart would hide that the file was removed or damaged. */
+  #failIfFatal(error: HeadraceError): boolean {
+    const { definition } = this.#options
+    const isStarting = this.#state === 'starting'
+    if (homeServerOf(definition) !== undefined && (!isStarting || error.retryable || error.code === 'home-sealed')) return false
+    this.#failure ??= error
+    if (isStarting) return true
+    this.#state = 'failed'
+    const message = `The app has failed and accepts no more commands: ${error.message}`
+    publish('headrace:notice', () => ({ app: definition.name, level: 'error', message, details: { code: error.code } }))
+    return true
+  }
+
+  get #hasUnreadCalls(): boolean {
+    return this.#router.hasUnreadCalls || performance.now() - this.#unreadReportedAt < unreadReportMs
+  }
+
+  async #nextRoutes(version: string, hasUnreadCalls: boolean): Promise<Routes | null> {
+    if (hasUnreadCalls) this.#unreadReportedAt = performance.now()
+    if (version === this.#router.routes.version) await withTimeout(this.#routesChanged.promise, updateMs)
+    return version === this.#router.routes.version ? null : this.#router.routes
+  }
+
+  async #deliver(page: FollowUpPage): Promise<void> {
+    const owner = page.generation === this.#router.routes.generation ? this.#router.links[page.to] : undefined
+    if (owner === undefined) throw new HeadraceError('not-ready')
+    await callOperation(owner, 'deliver', [page])
+  }
+
+  async describe(): Promise<AppDescription> {
+    const { definition, dataDir } = this.#options
+    const { generation, count, rules } = this.#router.routes
+    return { ...describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 }), layout: { generation, count, rules } }
+  }
+
+  async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
+    return this.#authenticator.authenticate(headers, request)
+  }
+
+  take(message: CommandMessage, caller: Caller): Taken {
+    if (!this.#lifetime.isClosed) return this.#router.take(message, caller)
+    caller.refused(new HeadraceError(message.again ? 'outcome-unknown' : 'stopping'))
+    return { keep: () => {} }
+  }
+
+  outcome(address: CommandAddress): Promise<OutcomeState> {
+    return this.#outcomes.state(address)
+  }
+
+  awaitOutcome(address: CommandAddress, signal: AbortSignal): Promise<Settled> {
+    return this.#outcomes.wait(address, signal)
+  }
+
+  async ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
+    const { queries } = this.#options.definition
+    const query = queries.get(message.query)
+    if (query === undefined && this.#partitions.nodes.some((node) => node.queries.includes(message.query)))
+      throw new HeadraceError('not-ready', `The query '${message.query}' is defined only on other nodes. Retry the request.`)
+    if (this.#queries !== null) return this.#queries.run(message, signal)
+    const rule = query?.definition.partitionBy
+    const value = rule === undefined ? null : routingValueIn(rule, message)
+    if (rule !== undefined && value === null) throw missingRoutingValueError(`query '${message.query}'`, rule)
+    return this.#router
+      .call(value, (owner) => owner.ask(message, signal))
+      .catch((error: unknown) => {
+        const isOnlyHere = query !== undefined && HeadraceError.is(error) && error.code === 'query-unknown'
+        throw isOnlyHere ? new HeadraceError('not-ready', `The partition's owner does not define the query '${message.query}' yet.`) : error
+      })
+  }
+
+  get #readiness(): Readiness {
+    const [self] = this.#partitions.nodes
+    if (this.#state === 'failed') return { state: 'failed', reason: this.#failure?.message ?? null }
+    if (this.#state !== 'ready') return { state: this.#state, reason: `The node is ${this.#state}.` }
+    const reason = self?.mode === 'draining' ? `The node '${self.name}' drains and should receive no new requests.` : this.#problems.ofNode
+    return { state: 'ready', reason }
+  }
+
+  status(): Promise<OwnerStatus> {
+    return this.operations.status()
+  }
+
+  /** Lets the other nodes take this node's partitions, for up to half of `stopTimeoutMs`. Then stops the remaining ones. */
+  stop(): Promise<void> {
+    return this.#lifetime.close(async () => {
+      const { definition } = this.#options
+      const partitions = this.#partitions
+      const halfMs = definition.options.stopTimeoutMs / 2
+      const wasReady = this.#state === 'ready'
+      if (this.#state !== 'failed') this.#state = 'stopping'
+      partitions.isLeaving = true
+      this.#membership.announce()
+      const mayHandOver = (): boolean =>
+        partitions.local.some(({ state, index }) => state === 'owner' && partitions.nodes.some((node) => canTake(node, index)))
+      if (wasReady) await this.#waitUntil(() => this.#router.commandCount === 0 && !mayHandOver(), halfMs)
+      await partitions.close(halfMs)
+      this.#running.end()
+      this.#router.close()
+      await this.#queries?.close()
+      await withTimeout(closeEngines(definition), closeMsMax).catch(() => undefined)
+      await this.#membership.close()
+      if (this.#state === 'stopping') this.#state = 'stopped'
+    })
+  }
+}
+
+const canTake = ({ mode, unreachable }: LiveNode, index: number): boolean => mode === 'ready' && !unreachable.includes(index)

@@ -1,0 +1,57 @@
+/**
+ * The link from an edge to its node. If the app has partitions, the edge sends commands straight to their owners, on
+ * whatever node they run. So no process handles all commands of a node. All other requests go to the node's agent.
+ *
+ * The choice is made once, when the app is first described. If the app gets partitions later, the agent routes this
+ * edge's commands until the node restarts. A switch would let commands overtake those that the agent still has.
+ */
+import { LinkClient, type LinkClientOptions } from '../link/client.ts'
+import { callOperation } from '../link/forward.ts'
+import type { Routes } from '../link/partition-contract.ts'
+import { withTracing } from '../link/tracing.ts'
+import { pause } from '../std/async/backoff.ts'
+import { detach } from '../std/async/detach.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
+import { Router } from './router.ts'
+
+/** The delay before the routes are requested again after a failure, in milliseconds. */
+const retryMs = 100
+/** The interval at which a stop checks for unanswered commands, in milliseconds. */
+const pollMs = 20
+
+export class EdgeLink extends LinkClient {
+  readonly #lifetime = new Lifetime()
+  #router: Router | null = null
+
+  constructor(options: LinkClientOptions) {
+    super(options)
+    detach(this.#followRoutes())
+  }
+
+  async #followRoutes(): Promise<void> {
+    const { layout, commands = [] } = await this.describe().catch(() => ({ layout: undefined, commands: [] }))
+    if (layout === undefined || this.#lifetime.isClosed) return
+    const router = new Router(layout, commands)
+    this.#router = router
+    this.take = withTracing((message, caller) => router.take(message, caller))
+    const { signal } = this.#lifetime
+    while (!signal.aborted) {
+      // While the agent is unavailable, the known routes stay in use.
+      const routes = await callOperation(this, 'routes', [router.routes.version, router.hasUnreadCalls]).catch(() => pause(retryMs, signal))
+      if (routes && !signal.aborted) router.update(routes as Routes)
+    }
+  }
+
+  /** Waits up to `ms` milliseconds for the commands that this edge has routed. The node's agent cannot wait for them. */
+  async finishCommands(ms: number): Promise<void> {
+    const until = performance.now() + ms
+    while ((this.#router?.commandCount ?? 0) > 0 && performance.now() < until) await pause(pollMs)
+  }
+
+  override close(reason?: HeadraceError): void {
+    this.#lifetime.end()
+    this.#router?.close(reason)
+    super.close(reason)
+  }
+}

@@ -1,0 +1,29 @@
+/** Opens an app in this process: as the agent of a node if the app has partitions, and otherwise as its owner or a standby. */
+import { checkPartitionable } from '../app/partitioning.ts'
+import { type OpenAppOptions, openApp, type RunningApp } from '../cluster/open-app.ts'
+import { homeServerOf } from '../home/file-locations.ts'
+import { refusePartitionedFiles } from '../home/sqlite/partition-layout.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
+import type { StartPartition } from './contract.ts'
+
+export interface OpenNodeOptions extends OpenAppOptions {
+  readonly startPartition: StartPartition
+}
+
+/** Throws the errors of `openApp`, 'partitions-differ', or 'app-invalid' if the app uses a feature that partitions do not support. */
+export async function openNode({ startPartition, ...options }: OpenNodeOptions): Promise<RunningApp> {
+  const { definition, dataDir } = options
+  if ((definition.partitions ?? 1) === 1) {
+    if (homeServerOf(definition) === undefined) refusePartitionedFiles(dataDir, definition.name)
+    try {
+      return await openApp(options)
+    } catch (error) {
+      // `headrace partitions set` has given the app partitions, and the app's file does not say so yet.
+      const hasRules = [...definition.commands.values()].some(({ options }) => options.partitionBy !== undefined)
+      if (!HeadraceError.is(error) || error.code !== 'home-sealed' || !hasRules) throw error
+    }
+  }
+  checkPartitionable(definition)
+  // Import lazily, so that apps without partitions do not load this module.
+  return (await import('./agent.ts')).Agent.open(options, startPartition)
+}

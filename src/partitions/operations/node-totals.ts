@@ -1,0 +1,99 @@
+/**
+ * The status and the health metrics of a node, as the totals of the partitions that run on this node. Scrapes and
+ * readiness probes depend on them, so a process that does not respond in time counts with its last response.
+ */
+import { type HomeCounts, noCounts } from '../../home/contract.ts'
+import type { Operations, OwnerStatus } from '../../link/contract.ts'
+import type { OwnerHealthMetrics } from '../../link/health-contract.ts'
+import { Coalescer } from '../../std/async/coalescer.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import type { LocalPartition } from '../local-partition.ts'
+import type { NodePartitions } from '../node-partitions.ts'
+import { sumOf } from './owners.ts'
+
+/** An owner gives its database less time than this, and a whole scrape gets more. In milliseconds. */
+const responseMsMax = 600
+/** The maximum number of tenants in the health metrics. */
+const tenantsMax = 5
+
+/** Returns a function that sends a request to each of the node's partitions. A silent process has at most one request waiting. */
+export function localReader<Result>(
+  partitions: NodePartitions,
+  request: (process: Required<Operations>) => Promise<Result>,
+): () => Promise<Result[]> {
+  const refreshes = new WeakMap<LocalPartition, Coalescer<unknown>>()
+  const responses = new WeakMap<LocalPartition, [Result]>()
+  const read = async (local: LocalPartition): Promise<Result[]> => {
+    const operations = local.link?.operations as Required<Operations> | undefined
+    if (operations === undefined) return []
+    const refresh = refreshes.get(local) ?? new Coalescer<unknown>(async () => responses.set(local, [await request(operations)]))
+    refreshes.set(local, refresh)
+    await withTimeout(refresh.run(), responseMsMax).catch(() => undefined)
+    return responses.get(local) ?? []
+  }
+  return async () => (await Promise.all(partitions.local.map(read))).flat()
+}
+
+/** Adds up the numeric members of several objects. The other members come from the first object. */
+function addUp<Item extends object>(items: readonly Item[]): Item {
+  const totalOf = (name: string, value: unknown): unknown =>
+    typeof value === 'number' ? sumOf(items, (item) => item[name as keyof Item] as number) : value
+  return Object.fromEntries(Object.entries(items[0] ?? {}).map(([name, value]) => [name, totalOf(name, value)])) as Item
+}
+
+export function totalCounts<Counts extends HomeCounts>(all: readonly Counts[]): Counts {
+  const times = all.flatMap(({ oldestAcceptedAt }) => oldestAcceptedAt ?? [])
+  return { ...noCounts, ...addUp(all), oldestAcceptedAt: times.length === 0 ? null : Math.min(...times) }
+}
+
+const maxOf = <Item>(items: readonly Item[], read: (item: Item) => number): number => Math.max(0, ...items.map(read))
+
+export const totalStatus = (all: readonly OwnerStatus[]): Omit<OwnerStatus, 'state' | 'reason'> => ({
+  inFlight: sumOf(all, ({ inFlight }) => inFlight),
+  expectedWaitMs: maxOf(all, ({ expectedWaitMs }) => expectedWaitMs),
+  counts: totalCounts(all.map(({ counts }) => counts)),
+  cache: all.length === 0 ? null : addUp(all.map(({ cache }) => cache ?? {})),
+})
+
+/** Rates and counts are added up. Each age and each limit is that of the worst partition, because alerts use them. */
+export function totalHealth(all: readonly OwnerHealthMetrics[]): OwnerHealthMetrics | null {
+  if (all.length === 0) return null
+  const groups = <Item>(read: (each: OwnerHealthMetrics) => readonly Item[] | undefined, keyOf: (item: Item) => string) => [
+    ...groupBy(
+      all.flatMap((each) => read(each) ?? []),
+      keyOf,
+    ).values(),
+  ]
+  const followUps = all.flatMap((each) => each.followUps ?? [])
+  return {
+    ...addUp(all),
+    batchMs: maxOf(all, ({ batchMs }) => batchMs),
+    commitMs: maxOf(all, ({ commitMs }) => commitMs),
+    unparkedMs: maxOf(all, ({ unparkedMs }) => unparkedMs),
+    held: groups(
+      ({ held }) => held,
+      ({ table }) => `${table}`,
+    ).map((same) => ({ ...same[0], ms: maxOf(same, ({ ms }) => ms) })),
+    greediest: groups(
+      ({ greediest }) => greediest,
+      ({ tenant }) => tenant,
+    )
+      .map((same) => addUp(same))
+      .sort((a, b) => b.takenPerSecond + b.refusedPerSecond - a.takenPerSecond - a.refusedPerSecond)
+      .slice(0, tenantsMax),
+    limits: groups(
+      ({ limits }) => limits,
+      ({ limit }) => limit,
+    ).map((same) => same.reduce((a, b) => ((Number(b.isNear) - Number(a.isNear) || b.share - a.share) > 0 ? b : a))),
+    followUps: {
+      ...addUp(followUps),
+      lateMs: maxOf(followUps, ({ lateMs }) => lateMs),
+      performing: groups(
+        (each) => each.followUps?.performing,
+        ({ command }) => command,
+      ).map((same) => addUp(same)),
+      isPerformPaused: followUps.some(({ isPerformPaused }) => isPerformPaused),
+    },
+  }
+}

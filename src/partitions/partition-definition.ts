@@ -1,0 +1,50 @@
+/** Derives the part of an app that one partition runs. To the owner, that part is an ordinary app with its own home. */
+import { basename, dirname, join } from 'node:path'
+import type { Definition } from '../app/definition.ts'
+import { serializeInput } from '../app/input-json.ts'
+import { partitionOfValue, routingValueIn } from '../app/routing.ts'
+import type { Schedule } from '../app/schedule.ts'
+import type { DatabaseHandle } from '../databases/contract.ts'
+import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
+import type { Partition } from '../home/partition-contract.ts'
+import { partitionFolderOf } from '../home/sqlite/partition-layout.ts'
+
+interface Location {
+  readonly dataDir: string
+  readonly databases: readonly DatabaseHandle[]
+}
+
+/** Returns where the user's tables of a partition are. Without a partition, returns the location unchanged. */
+export function locationOf({ dataDir, databases }: Location, index: number | undefined): Location {
+  if (index === undefined) return { dataDir, databases }
+  const inPartition = (handle: DatabaseHandle): DatabaseHandle => {
+    const { file } = handle.options
+    if (typeof file !== 'string') return (handle as ParticipantHandle).shards?.[index] ?? handle
+    return { ...handle, options: { ...handle.options, file: join(partitionFolderOf(dirname(file), index), basename(file)) } }
+  }
+  return { dataDir: partitionFolderOf(dataDir, index), databases: databases.map(inPartition) }
+}
+
+/** Returns the partition that runs a schedule, which is the partition of the command that the schedule sends. */
+export function partitionOfSchedule({ commands, options }: Definition, { command, input }: Schedule, count: number): number {
+  const sent = { tenant: 'default', input: serializeInput(`command '${command.name}'`, input, options) }
+  return partitionOfValue(routingValueIn(commands.get(command.name)?.options.partitionBy as string, sent) ?? '', count)
+}
+
+export function definitionOf(app: Definition, appDataDir: string, partition: Partition): { definition: Definition; dataDir: string } {
+  const { index, count, schema: homeSchema } = partition
+  const { dataDir, databases } = locationOf({ dataDir: appDataDir, databases: app.databases }, index)
+  const withHome = (handle: DatabaseHandle): ParticipantHandle => ({
+    ...handle,
+    connect: (options?: ConnectOptions) => (handle as ParticipantHandle).connect({ ...options, homeSchema }),
+  })
+  const { linkPort } = app.options
+  const definition: Definition = {
+    ...app,
+    partition,
+    databases: homeSchema === undefined ? databases : databases.map(withHome),
+    options: { ...app.options, linkPort: linkPort === 0 ? 0 : linkPort + index },
+    schedules: new Map([...(app.schedules ?? [])].filter(([, schedule]) => partitionOfSchedule(app, schedule, count) === index)),
+  }
+  return { definition, dataDir }
+}
