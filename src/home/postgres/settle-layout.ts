@@ -38,8 +38,8 @@ export function settleLayout(
   return retryWhileUnavailable(settle, performance.now() + options.databaseWaitMs, options)
 }
 
-/** These errors end a start even if they concern one shard only. Any other error makes only that shard unavailable. */
-const isMisconfiguration = (error: unknown): boolean =>
+/** A wrong configuration, or a race with another node, ends the whole step. Any other error makes only its shard unavailable. */
+const concernsAllShards = (error: unknown): boolean =>
   HeadraceError.is(error) &&
   ['partitions-differ', 'database-claimed', 'tables-missing', 'node-name-taken', 'home-taken'].includes(error.code)
 
@@ -47,7 +47,7 @@ const isMisconfiguration = (error: unknown): boolean =>
 export async function withoutUnusable<T>(steps: readonly Promise<T>[]): Promise<T[]> {
   const results = await Promise.allSettled(steps)
   const errors = results.flatMap((each): unknown[] => (each.status === 'rejected' ? [each.reason] : []))
-  for (const error of errors) if (isMisconfiguration(error)) throw error
+  for (const error of errors) if (concernsAllShards(error)) throw error
   if (errors.length === steps.length) throw errors.find((error) => !isRetryable(error)) ?? errors[0]
   return results.flatMap((each) => (each.status === 'fulfilled' ? [each.value] : []))
 }
