@@ -4,7 +4,7 @@ import { mysql } from '../databases/mysql/database.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
 import { accept, command, query } from '../index.ts'
-import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import { postgresQueue } from '../queue/postgres/engine.ts'
 import type { Handles } from './command.ts'
 import { type AppDefinition, checkedDefinition } from './definition.ts'
 
@@ -40,7 +40,7 @@ describe('an app with partitions', () => {
   it.each<[string, () => unknown, RegExp]>([
     ['several databases', () => define({ file, wallet: postgres('wallet', { url: a }) }), /several databases \(shop, wallet\)/],
     ['MySQL', () => define({ shop: mysql('shop', { url: 'mysql://db/a' }) }), /need PostgreSQL or SQLite/],
-    ['a queue in front', () => define({ file }, { queue: sqliteQueue({ file: 'never.queue' }) }), /Remove queue/],
+    ['a queue in front', () => define({ file }, { queue: postgresQueue({ url: b }) }), /Remove queue/],
     ['a command without a rule', () => define({}, { commands: [write({}, 'shop'), other] }), /command 'other' has no partitionBy/],
     ['a query that selects no file', () => define({ file }, { queries: [read({ file })] }), /query 'read' has no partitionBy/],
     ['a function as the rule', () => define({}, { partitionBy: (() => 'a') as never }), /must be 'tenant', or the name/],
