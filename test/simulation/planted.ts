@@ -18,7 +18,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a commit whose response was lost is assumed to have succeeded.
   'durable': [['home/postgres/fenced-writer.js', 'return committed;', 'return true;']],
   // Bug: the owner does not check for duplicate command ids before it applies a batch.
-  'once': [['home/postgres/home.js', 'await this.#outcomes.find(ids, runQuery)', 'new Map()']],
+  'once': [['home/postgres/home.js', 'await this.#findOutcomes(ids, runQuery)', 'new Map()']],
   // Bug: the writes of a failed command are not rolled back.
   'all-or-none': [
     [
