@@ -125,7 +125,10 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL with another database${s
     const databases = [postgres('stock', { url }), postgres('audit', { url: (await store()).url })]
     await (await open({ databases })).close()
     await sql('update headrace.headrace_home set epoch = 200')
-    await write(await open({ databases }), 1, ['stock', 'audit'])
+    const former = await open({ databases })
+    await write(former, 1, ['stock', 'audit'])
+    // An owner that is still open would restore its epoch with its next commit.
+    await former.close()
     await sql('update headrace.headrace_home set epoch = 1')
     expect(await codeOf(open({ databases }))).toBe('epoch-outdated')
     expect(notices.map(({ message }) => message)).toContainEqual(expect.stringContaining('has seen a later owner'))
