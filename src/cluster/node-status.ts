@@ -60,7 +60,8 @@ export function detectClusterProblems(heartbeats: HeartbeatLoop): DetectedProble
  */
 function nodeStatusesOf({ clusterState: { ownership, batch, nodes }, failureDetector, peerChallenge }: HeartbeatLoop): NodeStatus[] {
   return nodes.map((node) => {
-    const { name, draining, about } = node
+    const { name, about } = node
+    const draining = node.draining || about.partitions?.mode === 'draining'
     const { version, seen } = about
     const isProven = peerChallenge.isProven(node)
     const { url, operationsUrl, ownServer }: NodeUrls = isProven ? about : { url: null }

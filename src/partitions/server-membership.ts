@@ -138,7 +138,9 @@ export class ServerMembership implements Membership {
 
   get self(): Membership['self'] {
     const unreachable = Array.from({ length: this.layout.count }, (_, index) => index).filter((index) => this.problemOf(index) !== null)
-    return { joined: this.#joined, unreachable, isDraining: this.#reachable[0]?.ownRow?.draining === true }
+    // A shard that was unavailable when the node was drained has no record of that.
+    const isDraining = [...this.#sessions.values()].some(({ ownRow }) => ownRow?.draining === true)
+    return { joined: this.#joined, unreachable, isDraining }
   }
 
   get others(): LiveNode[] {
@@ -193,6 +195,11 @@ export class ServerMembership implements Membership {
     const { mode } = this.#member.announcement()
     const nodes = [{ name: this.#name, mode }, ...this.others]
     if (draining && !nodes.some(({ name, mode }) => name !== node && mode === 'ready')) throw new HeadraceError('node-alone')
+    const [shard] = this.self.unreachable
+    if (!draining && shard !== undefined && this.#handles.length > 1) {
+      const message = `Shard ${shard} is unavailable, and a drain must be ended in every shard. Try again later, or restart the node '${node}'.`
+      throw new HeadraceError('engine-unavailable', message)
+    }
     const found = await Promise.all([...new Set([this.#anySession, ...this.#reachable])].map(({ home }) => home.drain(node, draining)))
     if (!found.includes(true)) throw new HeadraceError('node-unknown', `There is no node '${node}'. List the nodes: headrace nodes.`)
     this.announce()

@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { errorOf } from '../../test/support/apps.ts'
+import { newDatabase } from '../../test/support/shared-servers.ts'
 import { connectClient } from '../cluster/test-support/harness.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import type { App } from '../index.ts'
@@ -43,6 +44,29 @@ describe.skipIf(missing !== null)(`partitions in PostgreSQL${skipSuffix(missing)
     expect(await depositIn(0)).toMatchObject({ status: 'committed' })
     await admin.query(`alter database ${new URL(b).pathname.slice(1)} ${release}`)
     expect(await depositIn(1)).toMatchObject({ status: 'committed' })
+  })
+
+  it('a node that is drained while a shard is unavailable stays drained when the shard is back', async () => {
+    const urls = [await bankDatabase(), await bankDatabase()]
+    const [{ app }] = await Promise.all([start(bank(urls)), start(bank(urls, { nodeName: 'drained' }))])
+    const { operations } = app.link
+    const admin = await connectClient(await newDatabase('postgres'))
+    const stateOfNode = async () => (await operations.nodes()).find(({ name }) => name === 'drained')?.state
+    for (const [shard, url] of urls.entries()) {
+      const database = new URL(url).pathname.slice(1)
+      const problemOfShard = async () => (await operations.partitions())[shard]?.problem
+      await expect.poll(() => loads(app)).toEqual([1, 1])
+      await admin.query(`alter database ${database} allow_connections false`)
+      await admin.query('select pg_terminate_backend(pid) from pg_stat_activity where datname = $1', [database])
+      await expect.poll(problemOfShard).toContain('does not accept writes')
+      await operations.drain('drained', true)
+      expect((await errorOf(operations.drain('drained', false))).message).toContain(`Shard ${shard} is unavailable`)
+      await admin.query(`alter database ${database} allow_connections true`)
+      await expect.poll(problemOfShard).toBeNull()
+      await expect.poll(() => loads(app)).toEqual([0, 2])
+      expect(await stateOfNode()).toBe('draining')
+      await operations.drain('drained', false)
+    }
   })
 
   it('a start that does not fit shared tables is refused with the remedy, and creates nothing', async () => {
