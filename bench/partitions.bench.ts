@@ -7,7 +7,7 @@ import { roundTripMs } from './distance/postgres.ts'
 import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
 import { bench, comparison, type ContenderFactory, type Round } from './harness.ts'
 import { killPartitions, waitsDuring } from './partitions/kill.ts'
-import { shopsAt } from './partitions/shop.ts'
+import { type Shop, shopsAt } from './partitions/shop.ts'
 
 const secondsIn = ({ quick }: Round, seconds: number): number => (quick ? 0.2 : secondsPerTurn(seconds))
 const nameOf = (partitions: number): string => (partitions === 1 ? '1 partition' : `${partitions} partitions`)
@@ -15,6 +15,12 @@ const one = nameOf(1)
 
 const contendersWith = (counts: readonly number[], create: (partitions: number) => ContenderFactory): Record<string, ContenderFactory> =>
   Object.fromEntries(counts.map((count) => [nameOf(count), create(count)]))
+
+/** Each process compiles its own code. So the warm-up is the same number of orders for each partition, and not the same time. */
+async function warmUp(shop: Shop, round: Round, load: { route: string; connections: number }, orders: number): Promise<void> {
+  for (let applied = 0; round.index < 0 && !round.quick && applied < orders; )
+    applied += (await shop.orderEvenly({ ...load, seconds: 4, signal: round.signal })).committed
+}
 
 const distantShop = shopsAt(5)
 const nearShop = shopsAt(1)
@@ -27,7 +33,8 @@ const waiting = comparison({
     return distantShop(partitions, async (shop, round) => {
       tripMs ??= partitions === 1 ? await roundTripMs(shop.relayedUrl) : 0
       const load = { route: '/commands/order.databases', connections: connectionsPerPartition, signal: round.signal }
-      const { perSecond } = await shop.orderEvenly({ ...load, seconds: secondsIn(round, round.index < 0 ? 1 : 3) })
+      await warmUp(shop, round, load, 1_500 * partitions)
+      const { perSecond } = await shop.orderEvenly({ ...load, seconds: secondsIn(round, 3) })
       return { value: perSecond, tripMs }
     })
   }),
@@ -43,19 +50,17 @@ const waiting = comparison({
 
 /** The number of callers per partition determines the size of the batches. */
 const cpuConnectionsPerPartition = 128
-/** Each process compiles its own code, which takes about this many orders. */
-const warmUpOrdersPerPartition = 40_000
 
 const cpu = comparison({
   unit: 'µs',
   contenders: contendersWith([1, 2, 4, 8], (partitions) =>
     nearShop(partitions, async (shop, round) => {
       const load = { route: '/commands/order.tables', connections: round.quick ? 4 : cpuConnectionsPerPartition, signal: round.signal }
-      for (let orders = 0; round.index < 0 && !round.quick && orders < warmUpOrdersPerPartition * partitions; )
-        orders += (await shop.orderEvenly({ ...load, seconds: 4 })).committed
+      await warmUp(shop, round, load, 40_000 * partitions)
       const batchesBefore = await shop.batches()
       const before = shop.cpuMs()
-      const { committed, perSecond } = await shop.orderEvenly({ ...load, seconds: secondsIn(round, 2) })
+      // A process is slower for its first orders after a pause. So each partition gets about the same number of orders per turn.
+      const { committed, perSecond } = await shop.orderEvenly({ ...load, seconds: secondsIn(round, 3 * partitions) })
       const after = shop.cpuMs()
       const perOrderUs = (part: keyof typeof after): number => ((after[part] - before[part]) * 1_000) / committed
       const batchSize = committed / ((await shop.batches()) - batchesBefore)

@@ -12,6 +12,8 @@ ffi.cdef([[
 local function setting(name) return tonumber(os.getenv(name)) end
 local run_id, workload, route = os.getenv("RUN_ID"), os.getenv("WORKLOAD"), os.getenv("ROUTE")
 local connections, warm_up_seconds, seconds = setting("CONNECTIONS"), setting("WARM_UP_SECONDS"), setting("MEASURED_SECONDS")
+-- Runs that share a server get one start of the measured period, on the monotonic clock.
+local measure_from = setting("MEASURE_FROM")
 local products, buyers = setting("PRODUCTS"), setting("BUYERS")
 local districts, customers, last_names, items = setting("DISTRICTS"), setting("CUSTOMERS"), setting("LAST_NAMES"), setting("ITEMS")
 local product_list = {}
@@ -106,7 +108,7 @@ function response(status, _, body)
   if measured_from then
     measured = measured + 1
     if at >= measured_from + seconds then measured_until = at end
-  elseif at >= started_at + warm_up_seconds then
+  elseif at >= (measure_from or started_at + warm_up_seconds) then
     measured_from = at
   end
 end

@@ -10,6 +10,8 @@ import { type ContenderFactory, type Round, type Sample, shared } from '../harne
 
 export const products = 10_000
 const productsPerPartition = 500
+/** A busy node needs about two seconds to accept a thousand connections. */
+const connectSeconds = 3
 const workload = shop(products)
 /** The contenders of a comparison share one server, and have up to 15 partitions together. */
 const maxConnections = 200
@@ -78,7 +80,11 @@ export function shopsAt(delayMs: number) {
           },
           async orderEvenly(load) {
             lists ??= await productsByPartition(url, partitions)
-            const results = await Promise.all(lists.map((list) => running.order({ ...load, settings: { PRODUCT_LIST: list.join() } })))
+            // The rates can be added up only if they cover the same period.
+            const MEASURE_FROM = Number(process.hrtime.bigint()) / 1e9 + (context.quick ? 0 : connectSeconds)
+            const results = await Promise.all(
+              lists.map((list) => running.order({ ...load, settings: { PRODUCT_LIST: list.join(), MEASURE_FROM } })),
+            )
             const sum = (name: 'perSecond' | 'committed'): number => results.reduce((total, result) => total + result[name], 0)
             return { perSecond: sum('perSecond'), committed: sum('committed') }
           },
