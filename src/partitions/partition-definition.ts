@@ -1,9 +1,7 @@
 /** Derives the part of an app that one partition runs. To the owner, that part is an ordinary app with its own home. */
 import { basename, dirname, join } from 'node:path'
 import type { Definition } from '../app/definition.ts'
-import { serializeInput } from '../app/input-json.ts'
-import { partitionOfValue, routingValueIn } from '../app/routing.ts'
-import type { Schedule } from '../app/schedule.ts'
+import { partitionOfValue } from '../app/routing.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { Partition } from '../home/partition-contract.ts'
@@ -25,12 +23,6 @@ export function locationOf({ dataDir, databases }: Location, index: number | und
   return { dataDir: partitionFolderOf(dataDir, index), databases: databases.map(inPartition) }
 }
 
-/** Returns the partition that runs a schedule, which is the partition of the command that the schedule sends. */
-export function partitionOfSchedule({ commands, options }: Definition, { command, input }: Schedule, count: number): number {
-  const sent = { tenant: 'default', input: serializeInput(`command '${command.name}'`, input, options) }
-  return partitionOfValue(routingValueIn(commands.get(command.name)?.options.partitionBy as string, sent) ?? '', count)
-}
-
 export function definitionOf(app: Definition, appDataDir: string, partition: Partition): { definition: Definition; dataDir: string } {
   const { index, count, schema: homeSchema } = partition
   const { dataDir, databases } = locationOf({ dataDir: appDataDir, databases: app.databases }, index)
@@ -38,13 +30,15 @@ export function definitionOf(app: Definition, appDataDir: string, partition: Par
     ...handle,
     connect: (options?: ConnectOptions) => (handle as ParticipantHandle).connect({ ...options, homeSchema }),
   })
-  const { linkPort } = app.options
+  const { linkPort, stopTimeoutMs } = app.options
   const definition: Definition = {
     ...app,
     partition,
     databases: homeSchema === undefined ? databases : databases.map(withHome),
-    options: { ...app.options, linkPort: linkPort === 0 ? 0 : linkPort + index },
-    schedules: new Map([...(app.schedules ?? [])].filter(([, schedule]) => partitionOfSchedule(app, schedule, count) === index)),
+    // A node that stops uses the first half of its time to hand its partitions over.
+    options: { ...app.options, linkPort: linkPort === 0 ? 0 : linkPort + index, stopTimeoutMs: Math.ceil(stopTimeoutMs / 2) },
+    // Only the name of a schedule is the same in all versions of the app.
+    schedules: new Map([...(app.schedules ?? [])].filter(([name]) => partitionOfValue(name, count) === index)),
   }
   return { definition, dataDir }
 }

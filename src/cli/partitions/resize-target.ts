@@ -4,7 +4,6 @@ import { routingRulesOf } from '../../app/partitioning.ts'
 import { checkRouting, partitionOfValue, routingValueIn } from '../../app/routing.ts'
 import type { ResizeTarget } from '../../home/resize/contract.ts'
 import { asReceived, type ExchangeState, isAfterMark } from '../../owner/follow-ups/cross-partition.ts'
-import { partitionOfSchedule } from '../../partitions/partition-definition.ts'
 
 /** The app must have passed `checkPartitionable`. */
 export function resizeTargetOf(definition: Definition, count: number): ResizeTarget {
@@ -22,10 +21,7 @@ export function resizeTargetOf(definition: Definition, count: number): ResizeTar
       }
       return partitionOfValue(value, count)
     },
-    partitionOfSchedule(name, among) {
-      const schedule = definition.schedules?.get(name)
-      return schedule === undefined ? undefined : partitionOfSchedule(definition, schedule, among)
-    },
+    partitionOfSchedule: partitionOfValue,
     receive(row, from, targetState) {
       const mark = targetState === null ? undefined : (JSON.parse(targetState) as ExchangeState).received[from]
       return isAfterMark(row, mark) ? asReceived(row, definition.commands) : null

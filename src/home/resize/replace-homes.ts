@@ -121,11 +121,9 @@ export async function replaceHomes(root: PostgresParticipant, plan: Resize): Pro
 
 /** Returns the statements that give a new home the records of its schedules, and the permission to call `perform`. */
 function followUpStateOf(index: number, old: readonly { readonly row: Row }[], target: ResizeTarget): PipelineStatement[] {
-  const records = old.flatMap(({ row }, from) =>
+  const records = old.flatMap(({ row }) =>
     (JSON.parse(String(row['schedules'] ?? '[]')) as [name: string, record: unknown][]).filter(
-      ([name]) =>
-        (target.partitionOfSchedule(name, old.length) ?? from) === from &&
-        (target.partitionOfSchedule(name, target.count) ?? from % target.count) === index,
+      ([name]) => target.partitionOfSchedule(name, target.count) === index,
     ),
   )
   const areOriginal = old.map(({ row }) => row['is_original'])

@@ -4,6 +4,7 @@ import { newSite, type Site } from '../../../test/resize/site.ts'
 import { errorOf } from '../../../test/support/apps.ts'
 import { poll, trackConcurrentTests } from '../../../test/support/concurrent.ts'
 import { newDatabaseIn } from '../../../test/support/shared-servers.ts'
+import { captureWarnings } from '../../../test/support/warnings.ts'
 import { resizeTargetOf } from '../../cli/partitions/resize-target.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import { inHomeSchema } from '../../databases/postgres/system-tables/schema.ts'
@@ -101,7 +102,7 @@ describe.skipIf(missing !== null).concurrent(`changing the number of partitions$
     await storeFollowUps(site, 'headrace_g1_p1', [{ number: 101, input: inputOf('a') }])
     const state = JSON.stringify({ partition: '1 of 2', term: 5, received: { 0: [5, 10] } })
     await site.rows(`update headrace_g1_p1.headrace_home set position = 101, positions = $1, schedules = '[["tick","ran"]]'`, [state])
-    await site.rows(`update headrace_g1_p0.headrace_home set schedules = '[["tick","stale"]]', location = '0/0/0/copy'`)
+    await site.rows(`update headrace_g1_p0.headrace_home set location = '0/0/0/copy'`)
     await site.rows(`insert into headrace_g1_p1.headrace_event values (7, '{"refusal":{},"topic":"gone"}')`)
     const schedules = { tick: { cron: '0 0 * * *', command: ledger(site.url).deposit, input: { account, note: 'tick' } } }
 
@@ -200,7 +201,8 @@ describe.skipIf(missing !== null).concurrent(`changing the number of partitions$
     expect(await errorOf(app.link.outcome(address))).toMatchObject({ code: 'id-reused', message: expect.stringContaining('Resend') })
   })
 
-  test('goes back to the earlier partitions after a failover that has lost the change', async () => {
+  test('goes back to the earlier partitions after a failover that has lost the change', { concurrent: false }, async () => {
+    captureWarnings(/HEADRACE_LOST_BATCHES/)
     const site = await usedSite({ partitions: 2 })
     const [{ positions: earlier } = {}] = await site.rows('select positions from headrace.headrace_home')
     const owners = await site.rows('select * from headrace_g1_p0.headrace_home union all select * from headrace_g1_p1.headrace_home')

@@ -8,6 +8,7 @@
 import type { AnyCommand } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
 import { serializeInput } from '../../app/input-json.ts'
+import { routingValueIn } from '../../app/routing.ts'
 import type { Schedule } from '../../app/schedule.ts'
 import type { ScheduleView } from '../../link/follow-up-contract.ts'
 import type { ScheduleRecord } from '../../queue/schedules/schedule-contract.ts'
@@ -17,7 +18,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { validateAs } from '../admission/validate.ts'
 import type { CommitPlan } from './commit-plan.ts'
-import { laneOf, type NewFollowUp } from './send.ts'
+import { laneOf, type NewFollowUp, outgoingLaneOf } from './send.ts'
 
 interface RunningSchedule {
   readonly name: string
@@ -47,7 +48,9 @@ function followUpOf(definition: Definition, name: string, schedule: Schedule, du
   const input = serializeInput(`command '${command.name}'`, schedule.input, definition.options)
   const id = `${name}@${new Date(dueAt).toISOString()}`
   const sender = { tenant: 'default', caller: '', cause: { schedule: name } }
-  return { row: { lane: laneOf(command), due: 0, command: command.name, id, input, dueAt, links: 0, ...sender }, checked: null }
+  const rule = command.options.partitionBy
+  const outgoing = outgoingLaneOf(rule === undefined ? null : routingValueIn(rule, { ...sender, input }), definition.partition)
+  return { row: { lane: outgoing ?? laneOf(command), due: 0, command: command.name, id, input, dueAt, links: 0, ...sender }, checked: null }
 }
 
 export class AppSchedules {

@@ -133,7 +133,7 @@ export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unkno
 }
 
 /** Returns the lane for a follow-up that belongs to another partition, and otherwise null. */
-function outgoingLaneOf(routingValue: string | null, partition: Partition | undefined): string | null {
+export function outgoingLaneOf(routingValue: string | null, partition: Partition | undefined): string | null {
   if (routingValue === null || partition === undefined) return null
   const target = partitionOfValue(routingValue, partition.count)
   return target === partition.index ? null : outgoingLane(target)
