@@ -109,7 +109,7 @@ export class Loop {
       stalls: dependencies.stalls,
       hasQueue: queues.commands !== null || queues.log !== null,
       log: queues.log,
-      violations: new ConstraintViolations(),
+      violations: new ConstraintViolations(definition.partition !== undefined),
       schemas: new TableSchemas(definition.databases),
       costs: new CostAccounting((costs) => dependencies.costHistory.add(costs)),
       retriesExhaustedAt: new Map(),

@@ -46,6 +46,11 @@ export class ConstraintViolations {
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
+  readonly #hasPartitions: boolean
+
+  constructor(hasPartitions: boolean) {
+    this.#hasPartitions = hasPartitions
+  }
 
   /** Makes `save` run for one command of this name at a time, from now on. See `Batch.wroteCheckedTable`. */
   saveAlone({ entry }: Command): void {
@@ -91,17 +96,19 @@ export class ConstraintViolations {
 
   /** Decides the result of a command that violated a constraint while it ran alone. Returns null if the command must run once more. */
   decideRetry(command: Command, violation: Violation): RetryDecision | null {
+    const { entry, definition } = command
+    const code = codeOf(definition, violation.names)
     const value = valueKey(violation)
     const refusals = this.#refusals.get(command) ?? 0
-    const racesMax = value !== null && command.definition?.options.tables !== undefined ? idRacesMax : 1
+    const racesMax = value !== null && definition?.options.tables !== undefined ? idRacesMax : 1
     // If a constraint refused the same value earlier in this batch, the value was already in the database when this command did
-    // its reads. So the constraint violation was not caused by a concurrent write.
-    const isFinal = !violation.mayBeRace || refusals >= racesMax || (value !== null && this.#refusedValues.has(value))
+    // its reads. So the constraint violation was not caused by a concurrent write. Other partitions may delete and insert the row
+    // in turn, though. With partitions, a command therefore gets all its reruns before it becomes a dead letter.
+    const isKnown = value !== null && this.#refusedValues.has(value) && (code !== undefined || !this.#hasPartitions)
+    const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
     if (!isFinal) return null
-    const { entry, definition } = command
-    const code = codeOf(definition, violation.names)
     if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
     const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
     return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }
