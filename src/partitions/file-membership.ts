@@ -11,7 +11,7 @@ export function fileMembership({ definition, dataDir, version }: OpenAppOptions,
   const { databases, home } = definition
   const indexes = Array.from({ length: declared.count }, (_, index) => index)
   const homeOf = (index?: number): string => homeFileOf({ ...locationOf({ dataDir, databases }, index), home }).path
-  const layout = openFileLayout({ app: definition.name, dataDir, home: homeOf(), homes: indexes.map((index) => homeOf(index)) }, declared)
+  const layout = openFileLayout({ app: definition.name, home: homeOf(), homes: indexes.map((index) => homeOf(index)) }, declared)
   const { nodes, drain, reached } = singleNodeOperations(name, version)
   return {
     layout,

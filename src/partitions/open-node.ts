@@ -1,7 +1,7 @@
 /** Opens an app in this process: as the agent of a node if the app has partitions, and otherwise as its owner or a standby. */
 import { checkPartitionable } from '../app/partitioning.ts'
 import { type OpenAppOptions, openApp, type RunningApp } from '../cluster/open-app.ts'
-import { homeServerOf } from '../home/file-locations.ts'
+import { homeFileOf, homeServerOf } from '../home/file-locations.ts'
 import { refusePartitionedFiles } from '../home/sqlite/partition-layout.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { StartPartition } from './contract.ts'
@@ -14,7 +14,7 @@ export interface OpenNodeOptions extends OpenAppOptions {
 export async function openNode({ startPartition, ...options }: OpenNodeOptions): Promise<RunningApp> {
   const { definition, dataDir } = options
   if ((definition.partitions ?? 1) === 1) {
-    if (homeServerOf(definition) === undefined) refusePartitionedFiles(dataDir, definition.name)
+    if (homeServerOf(definition) === undefined) refusePartitionedFiles(homeFileOf({ ...definition, dataDir }).path, definition.name)
     try {
       return await openApp(options)
     } catch (error) {

@@ -1,6 +1,6 @@
 /**
- * Stores the layout of an app whose partitions are SQLite files. Each partition has a folder in the data directory, and
- * `<app>.partitions.json` records their number and the routing rules. The number never changes.
+ * Stores the layout of an app whose partitions are SQLite files. Each partition has a folder, in the place where home
+ * would otherwise be. Next to them, `<app>.partitions.json` records their number, which never changes, and the routing rules.
  */
 import { existsSync, readdirSync, readFileSync, renameSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -52,15 +52,15 @@ const countError = (stored: number, declared: number, dataDir: string): Headrace
     `The app has partitions: ${declared}, but its files in ${resolve(dataDir)} were created with ${stored}. Each file has its own rows, so the number is fixed. Set partitions: ${stored}, or use a new data directory.`,
   )
 
-/** Throws 'partitions-differ' if the app has partitions in this data directory. */
-export function refusePartitionedFiles(dataDir: string, app: string): void {
+/** Throws 'partitions-differ' if the app has partitions in place of this home. */
+export function refusePartitionedFiles(home: string, app: string): void {
+  const dataDir = dirname(home)
   const stored = readFileLayout(dataDir, app)
   if (stored !== null) throw countError(stored.count, 1, dataDir)
 }
 
 export interface FileLocations {
   readonly app: string
-  readonly dataDir: string
   /** The path that home would have without partitions. */
   readonly home: string
   /** The path of each partition's home. */
@@ -68,7 +68,8 @@ export interface FileLocations {
 }
 
 /** Creates or checks the layout. Throws 'partitions-differ' or 'data-diverged' before anything is written. */
-export function openFileLayout({ app, dataDir, home, homes }: FileLocations, declared: DeclaredLayout): Layout {
+export function openFileLayout({ app, home, homes }: FileLocations, declared: DeclaredLayout): Layout {
+  const dataDir = dirname(home)
   refuseUnfinishedRestore(homes)
   const stored = readFileLayout(dataDir, app)
   if (stored === null && existsSync(home)) throw countError(1, declared.count, dataDir)
