@@ -12,7 +12,7 @@ import { withTracing } from '../link/tracing.ts'
 import { pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import type { HeadraceError } from '../std/errors/errors.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { Router } from './router.ts'
 
 /** The delay before the routes are requested again after a failure, in milliseconds. */
@@ -33,14 +33,23 @@ export class EdgeLink extends LinkClient {
     const { layout, commands = [] } = await this.describe().catch(() => ({ layout: undefined, commands: [] }))
     if (layout === undefined || this.#lifetime.isClosed) return
     const router = new Router(layout, commands)
+    const takeUnrouted = this.take
     this.#router = router
     this.take = withTracing((message, caller) => router.take(message, caller))
     const { signal } = this.#lifetime
     while (!signal.aborted) {
-      // While the agent is unavailable, the known routes stay in use.
-      const routes = await callOperation(this, 'routes', [router.routes.version, router.hasUnreadCalls]).catch(() => pause(retryMs, signal))
-      if (routes && !signal.aborted) router.update(routes as Routes)
+      try {
+        const routes = await callOperation(this, 'routes', [router.routes.version, router.hasUnreadCalls])
+        if (routes && !signal.aborted) router.update(routes as Routes)
+      } catch (error) {
+        // A failover has taken the app back to the time before it had partitions.
+        if (HeadraceError.is(error) && error.code === 'route-unknown') break
+        // While the agent is unavailable, the known routes stay in use.
+        await pause(retryMs, signal)
+      }
     }
+    router.close(new HeadraceError('not-ready'))
+    this.take = takeUnrouted
   }
 
   /** Waits up to `ms` milliseconds for the commands that this edge has routed. The node's agent cannot wait for them. */

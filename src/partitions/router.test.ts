@@ -1,8 +1,11 @@
+import { connect } from 'node:net'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { Caller, CommandMessage, Link } from '../link/contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { makePaths } from '../process/paths.ts'
+import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
+import { EdgeLink } from './edge-link.ts'
 import { LocalPartition } from './local-partition.ts'
 import { Router } from './router.ts'
 
@@ -38,7 +41,7 @@ async function routerTo(onCommand: (attempt: number, caller: Caller, server: Lin
   return router
 }
 
-function refusalOf(router: Router, changes: Partial<CommandMessage> = {}): Promise<string> {
+function refusalOf(router: Pick<Link, 'take'>, changes: Partial<CommandMessage> = {}): Promise<string> {
   return new Promise((resolve, reject) => {
     router.take({ ...message, ...changes }, { settled: reject, kept: reject, refused: ({ code }) => resolve(code) })
   })
@@ -77,14 +80,33 @@ describe('the router', () => {
     expect([await refusalOf(router), attempts]).toEqual(['outcome-unknown', 5])
   })
 
-  it('does not call a command refused that may have been applied, if the link of its new partition is full', async () => {
-    const router = new Router(layout, ['c'])
+  it('gives each partition the full limits of a link, and does not call a resent command refused if that link is full', async () => {
+    const router = new Router({ ...layout, count: 8 }, ['c'])
+    onTestFinished(() => router.close())
     const input = 'x'.repeat(1 << 20)
-    const refusals = Array.from({ length: 200 }, () => refusalOf(router, { input, again: true }))
-    router.update({ ...router.routes, generation: 2, count: 8 })
-    expect(await Promise.race(refusals)).toBe('outcome-unknown')
-    router.close()
+    for (let n = 0; n < 1_000; n++) detach(refusalOf(router, { input }))
+    await new Promise(setImmediate)
+    expect(router.commandCount).toBe(1_000)
+    expect(await Promise.race(Array.from({ length: 50 }, () => refusalOf(router, { input, again: true })))).toBe('outcome-unknown')
   })
+})
+
+it('an edge sends its commands to its own node again, if a failover has taken the partitions away', async () => {
+  const path = makePaths().owner
+  const take: Link['take'] = (_, caller) => {
+    setImmediate(() => caller.refused(new HeadraceError('input-invalid')))
+    return { keep: () => {} }
+  }
+  const routes = vi.fn(() => Promise.reject(new HeadraceError('route-unknown')))
+  const link = { describe: async () => ({ identity: null, layout }), identity: null, operations: { routes }, take } as unknown as Link
+  const server = await LinkServer.open(link, { at: { path } })
+  const edge = new EdgeLink({ connect: () => connect(path), unavailableMsMax: 10_000, waitingMax: 10, waitingUnitsMax: 1_000 })
+  onTestFinished(() => {
+    edge.close()
+    return server.close()
+  })
+  await expect.poll(() => routes.mock.calls.length).toBeGreaterThan(0)
+  await expect.poll(() => refusalOf(edge)).toBe('input-invalid')
 })
 
 it('a process that never finishes its start counts as stalled, so that another node takes its partition', () => {

@@ -16,9 +16,6 @@ import type { OutboundCommand } from '../link/outbound-calls.ts'
 import type { Route, Routes } from '../link/partition-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** The links share the limits of one link, but each gets at least this fraction. */
-const shareMin = 1 / 8
-
 function connectTo(route: Route | null): Socket | null {
   if (route === null) return null
   return 'path' in route ? connect(route.path) : connectToPeer(route, { identity: edgeIdentity, psk: Buffer.from(route.key, 'base64url') })
@@ -49,13 +46,13 @@ export class Router {
   }
 
   #openLinks(): LinkClient[] {
-    const share = Math.max(shareMin, 1 / this.#routes.count)
-    const limits = { unavailableMsMax, waitingMax: Math.ceil(waitingMax * share), waitingUnitsMax: Math.ceil(waitingUnitsMax * share) }
     return Array.from(
       { length: this.#routes.count },
       (_, index) =>
         new LinkClient({
-          ...limits,
+          unavailableMsMax,
+          waitingMax,
+          waitingUnitsMax,
           expectsOwner: true,
           limitsResends: true,
           connect: () => connectTo(this.#routes.owners[index] ?? null),
