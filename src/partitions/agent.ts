@@ -8,7 +8,7 @@
 import { randomUUID } from 'node:crypto'
 import { publicNamesOf } from '../app/command.ts'
 import { identityRule } from '../app/identify-caller.ts'
-import { routingRulesOf, sharesTables } from '../app/partitioning.ts'
+import { routingRulesOf, shardsOf, sharesTables } from '../app/partitioning.ts'
 import { missingRoutingValueError, routingValueIn } from '../app/routing.ts'
 import { checkTables, type OpenAppOptions, type RunningApp } from '../cluster/open-app.ts'
 import { homeServerOf } from '../home/file-locations.ts'
@@ -37,9 +37,9 @@ import { describeOwnedApp } from '../owner/owner.ts'
 import { Queries } from '../owner/queries/query-service.ts'
 import { pause } from '../std/async/backoff.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { withTimeout } from '../std/async/timeout.ts'
+import { Wakeup } from '../std/async/wakeup.ts'
 import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { LiveNode, Member, Membership, StartPartition } from './contract.ts'
@@ -47,6 +47,7 @@ import { fileMembership } from './file-membership.ts'
 import { NodePartitions } from './node-partitions.ts'
 import { agentOperations } from './operations/agent-operations.ts'
 import { OutcomeLookup } from './outcomes.ts'
+import { locationOf } from './partition-definition.ts'
 import { PartitionProblems } from './problems.ts'
 import { Router } from './router.ts'
 
@@ -58,6 +59,8 @@ const pollMs = 20
 const startMsMax = 120_000
 /** An edge's report of unread calls counts for this long, in milliseconds. The edge repeats the report while it holds. */
 const unreadReportMs = 500
+/** A start waits this long for a shard to describe its tables, in milliseconds. */
+const shardCheckMsMax = 10_000
 /** The maximum time to wait for idle queue engines to close, in milliseconds. */
 const closeMsMax = 500
 
@@ -76,7 +79,7 @@ export class Agent implements RunningApp {
   /** Ends after the node has stopped. Until then, the routes stay up to date. */
   readonly #running = new Lifetime()
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
-  #routesChanged = deferred<void>()
+  readonly #routesChanged = new Wakeup()
   #routesText = ''
   #unreadReportedAt = Number.NEGATIVE_INFINITY
   #state: OwnerStatus['state'] = 'starting'
@@ -157,6 +160,7 @@ export class Agent implements RunningApp {
     const membership = this.#membership
     await membership.open()
     if (sharesTables(definition.databases)) await this.#openQueries()
+    else if (previousOwner === null) await this.#checkShards()
     const { count } = membership.layout
     const message = `The app has ${count} partitions, but its file declares ${definition.partitions ?? 1}. Set partitions: ${count}.`
     if (count !== definition.partitions) publish('headrace:notice', () => ({ app: definition.name, level: 'warn', message }))
@@ -170,6 +174,20 @@ export class Agent implements RunningApp {
     if (this.#failure !== null) throw this.#failure
     this.#state = 'ready'
     ProblemLog.watch(definition.name, this.#lifetime, () => this.#problems.detect())
+  }
+
+  /** A node that joins other nodes is ready before it runs a partition, so the check of the tables cannot be left to its partitions. */
+  async #checkShards(): Promise<void> {
+    const { definition, dataDir } = this.#options
+    const check = async (index: number): Promise<void> => {
+      if (this.#membership.problemOf(index) !== null) return
+      const { databases } = locationOf({ dataDir, databases: definition.databases }, index)
+      await withTimeout(checkTables({ dataDir, definition: { ...definition, databases } }), shardCheckMsMax).catch((error: unknown) => {
+        // An unavailable shard must not keep the node from starting.
+        if (HeadraceError.is(error) && error.code === 'table-invalid') throw error
+      })
+    }
+    await Promise.all(shardsOf(definition.databases)?.map((_, index) => check(index)) ?? [])
   }
 
   /** Any partition may invalidate any result, so the cache asks all homes before it returns a result. */
@@ -202,8 +220,7 @@ export class Agent implements RunningApp {
     if (text !== this.#routesText) {
       this.#routesText = text
       this.#router.update({ ...routes, version: randomUUID() })
-      this.#routesChanged.resolve()
-      this.#routesChanged = deferred()
+      this.#routesChanged.wake()
     }
     this.#problems.update()
   }
@@ -227,7 +244,7 @@ export class Agent implements RunningApp {
 
   async #nextRoutes(version: string, hasUnreadCalls: boolean): Promise<Routes | null> {
     if (hasUnreadCalls) this.#unreadReportedAt = performance.now()
-    if (version === this.#router.routes.version) await withTimeout(this.#routesChanged.promise, updateMs)
+    if (version === this.#router.routes.version) await this.#routesChanged.wait({ ms: updateMs })
     return version === this.#router.routes.version ? null : this.#router.routes
   }
 

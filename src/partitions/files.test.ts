@@ -1,11 +1,15 @@
 /** Runs an app with partitions on SQLite files, which shows everything that does not depend on several nodes. */
 import { cpSync, existsSync, readdirSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { codeOf, errorOf, rowsOf, temporaryFolder } from '../../test/support/apps.ts'
 import { partitionOfValue } from '../app/routing.ts'
+import { sqlite } from '../databases/sqlite/database.ts'
 import { accept, command, defineApp, followUp } from '../index.ts'
+import { forward } from '../link/forward.ts'
 import { accountIn, bank, start } from './test-support/bank.ts'
 
 const [first, second] = [accountIn(0, 2), accountIn(1, 2)]
@@ -187,4 +191,28 @@ it('a start that does not fit the files is refused with the remedy, and creates 
   renameSync(one, zero)
   renameSync(away, one)
   expect(await refusal({})).toMatch(/holds partition \d of 2. Put it back/)
+})
+
+it('the number of partitions is stored next to the files, also if they are not in the data directory', async () => {
+  const shop = sqlite('shop', { file: join(temporaryFolder(), 'shop.sqlite') })
+  const write = command('write', { input: z.object({}), key: () => 'k', databases: { shop }, run: () => accept() })
+  const appWith = (partitions: number) =>
+    defineApp({ name: 'shop', commands: [write], partitions, partitionBy: 'tenant', dataDir: temporaryFolder() })
+  await (await start({ app: appWith(2) })).app.stop()
+  for (const partitions of [1, 3]) expect(await codeOf(start({ app: appWith(partitions) }))).toBe('partitions-differ')
+})
+
+it("an edge's requests for new routes leave nothing behind in the agent", async () => {
+  const { app } = await start(twoFiles())
+  const { operations } = forward(() => app.link)
+  const version = (await operations.routes('', false))?.version ?? ''
+  setFlagsFromString('--expose-gc')
+  const heapAfterRequests = async (): Promise<number> => {
+    await Promise.all(Array.from({ length: 10_000 }, () => operations.routes(version, false)))
+    await new Promise(setImmediate)
+    runInNewContext('gc')()
+    return process.memoryUsage().heapUsed
+  }
+  const before = await heapAfterRequests()
+  expect((await heapAfterRequests()) - before).toBeLessThan(4_000_000)
 })

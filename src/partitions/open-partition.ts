@@ -19,8 +19,8 @@ export async function openPartition(options: OpenAppOptions, launch: PartitionLa
       onLayoutChange: undefined,
       openLoader: () => options.openLoader(isShared ? undefined : partition.index),
     },
-    // The agent has checked the tables that all partitions share.
-    isNodeStarting && !isShared && options.previousOwner === null,
+    // The agent has checked the tables on a server. A file does not exist until its partition has opened it.
+    isNodeStarting && partition.schema === undefined && options.previousOwner === null,
   )
   // On a shared home, the node opens and closes the socket together with its ownership.
   if (partition.schema !== undefined) return app

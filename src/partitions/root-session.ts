@@ -116,7 +116,9 @@ export class RootSession {
     return this.#otherRows.flatMap((row) => {
       const { partitions, commands, queries = [] } = row.about
       if (partitions === undefined || this.#silentMs(row) >= silentMsMax) return []
-      return [{ ...partitions, name: row.name, commands, queries, isProven: this.heartbeats.peerChallenge.isProven(row) }]
+      // The node announces a drain only with its next heartbeat.
+      const mode = row.draining && partitions.mode === 'ready' ? 'draining' : partitions.mode
+      return [{ ...partitions, mode, name: row.name, commands, queries, isProven: this.heartbeats.peerChallenge.isProven(row) }]
     })
   }
 

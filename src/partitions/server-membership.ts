@@ -195,7 +195,7 @@ export class ServerMembership implements Membership {
     const { mode } = this.#member.announcement()
     const nodes = [{ name: this.#name, mode }, ...this.others]
     if (draining && !nodes.some(({ name, mode }) => name !== node && mode === 'ready')) throw new HeadraceError('node-alone')
-    const [shard] = this.self.unreachable
+    const [shard] = [...this.self.unreachable, ...(this.others.find(({ name }) => name === node)?.unreachable ?? [])]
     if (!draining && shard !== undefined && this.#handles.length > 1) {
       const message = `Shard ${shard} is unavailable, and a drain must be ended in every shard. Try again later, or restart the node '${node}'.`
       throw new HeadraceError('engine-unavailable', message)

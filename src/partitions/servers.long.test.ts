@@ -1,11 +1,15 @@
 /** Runs several nodes of an app with partitions in this process, on PostgreSQL. `test/partitions` does so with real processes and faults. */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { z } from 'zod'
 import { skipSuffix } from '../../test/crash/disk.ts'
-import { errorOf } from '../../test/support/apps.ts'
+import { codeOf, errorOf } from '../../test/support/apps.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { connectClient } from '../cluster/test-support/harness.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import type { App } from '../index.ts'
+import { postgres } from '../databases/postgres/database.ts'
+import { type App, accept, command, defineApp, table } from '../index.ts'
+import { deferred } from '../std/async/deferred.ts'
+import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { accountIn, bank, bankDatabase, start } from './test-support/bank.ts'
 
 const loads = async (app: App): Promise<number[]> =>
@@ -16,6 +20,8 @@ async function schemasIn(url: string): Promise<string[]> {
   const { rows } = await (await connectClient(url)).query("select nspname from pg_namespace where nspname like 'headrace%' order by 1")
   return rows.map(({ nspname }) => nspname)
 }
+
+const byAccount = { input: z.object({ account: z.string() }), key: ({ account }: { account: string }) => account, partitionBy: 'account' }
 
 const missing = serverMissing('postgres')
 
@@ -54,7 +60,7 @@ describe.skipIf(missing !== null)(`partitions in PostgreSQL${skipSuffix(missing)
     const stateOfNode = async () => (await operations.nodes()).find(({ name }) => name === 'drained')?.state
     for (const [shard, url] of urls.entries()) {
       const database = new URL(url).pathname.slice(1)
-      const problemOfShard = async () => (await operations.partitions())[shard]?.problem
+      const problemOfShard = async () => (await operations.partitions?.())?.[shard]?.problem
       await expect.poll(() => loads(app)).toEqual([1, 1])
       await admin.query(`alter database ${database} allow_connections false`)
       await admin.query('select pg_terminate_backend(pid) from pg_stat_activity where datname = $1', [database])
@@ -67,6 +73,88 @@ describe.skipIf(missing !== null)(`partitions in PostgreSQL${skipSuffix(missing)
       expect(await stateOfNode()).toBe('draining')
       await operations.drain('drained', false)
     }
+  })
+
+  it('the last ready node cannot be drained, and a node that has lost a shard cannot be resumed', async () => {
+    const [near, far] = [await bankDatabase(), await bankDatabase()]
+    const proxy = await TcpProxy.to(Number(new URL(far).port))
+    onTestFinished(() => proxy.close())
+    const { operations } = (await start(bank([near, far], { nodeName: 'a' }))).app.link
+    const b = await start(bank([near, far.replace(/:\d+\//, `:${proxy.port}/`)], { nodeName: 'b' }))
+    await expect.poll(() => loads(b.app)).toEqual([1, 1])
+    await operations.drain('b', true)
+    await expect.poll(async () => (await operations.nodes()).map(({ state }) => state), { interval: 1 }).toContain('draining')
+    expect(await codeOf(operations.drain('a', true))).toBe('node-alone')
+    await expect.poll(() => loads(b.app)).toEqual([0, 2])
+    proxy.cut()
+    const resume = async (): Promise<string> => {
+      const code = await codeOf(operations.drain('b', false))
+      await operations.drain('b', true)
+      return code
+    }
+    await expect.poll(resume).toBe('engine-unavailable')
+  })
+
+  it('a node whose tables do not fit the shards does not start, although other nodes run all partitions', async () => {
+    const urls = [await bankDatabase(), await bankDatabase()]
+    await start(bank(urls))
+    const misspelled = table<{ id: string }>(postgres('bank', { urls }), 'acount').key('id')
+    const commands = [command('deposit', { ...byAccount, tables: { misspelled }, run: () => accept() })]
+    expect(await codeOf(start({ app: defineApp({ name: 'bank', commands }) }))).toBe('table-invalid')
+  })
+
+  it('a schedule fires each time once, while two versions of the app give it inputs for different partitions', async () => {
+    const url = await bankDatabase()
+    const fired: number[] = []
+    const startWith = (account: string) => {
+      const databases = { shop: postgres('bank', { url }) }
+      const tick = command('tick', { ...byAccount, databases, run: ({ dueAt }) => accept(fired.push(dueAt as number)) })
+      const schedules = { tick: { cron: '* * * * * *', command: tick, input: { account } } }
+      return start({ app: defineApp({ name: 'bank', commands: [tick], partitions: 2, schedules }) })
+    }
+    await startWith(accountIn(0, 2))
+    const { app } = await startWith(accountIn(1, 2))
+    await expect.poll(() => loads(app)).toEqual([1, 1])
+    fired.length = 0
+    await expect.poll(() => new Set(fired).size).toBeGreaterThanOrEqual(3)
+    expect(fired).toEqual([...new Set(fired)])
+  })
+
+  it('a command does not fail because others insert and delete a row that it has read as missing', async () => {
+    const url = await bankDatabase()
+    const other = await connectClient(url)
+    const accounts = table<{ id: string; balance: number; last: number }>(postgres('bank', { url }), 'account').key('id')
+    let races = 4
+    const open = command('open', {
+      ...byAccount,
+      tables: { accounts },
+      async run({ tables }) {
+        if (races < 4) await other.query('delete from account')
+        const row = await tables.accounts.get('shared')
+        if (row === null && races-- > 0) await other.query("insert into account values ('shared', 0, 0)")
+        tables.accounts.upsert({ id: 'shared', balance: 1, last: 0 })
+        return accept()
+      },
+    })
+    const { app } = await start({ app: defineApp({ name: 'bank', commands: [open], partitions: 2 }) })
+    expect([(await app.submit(open, { account: 'a' })).status, races]).toEqual(['committed', -1])
+  })
+
+  it('a stop ends within stopTimeoutMs, although a handler never returns', async () => {
+    const [databases, running, released] = [{ shop: postgres('bank', { url: await bankDatabase() }) }, deferred<void>(), deferred<void>()]
+    onTestFinished(() => released.resolve())
+    const run = () => {
+      running.resolve()
+      return released.promise.then(() => accept())
+    }
+    const hang = command('hang', { ...byAccount, databases, timeoutMs: 60_000, run })
+    const { app } = await start({ app: defineApp({ name: 'bank', commands: [hang], partitions: 2, stopTimeoutMs: 8_000 }) })
+    const sent = codeOf(app.submit(hang, { account: 'a' }))
+    await running.promise
+    const startedAt = performance.now()
+    await Promise.all([app.stop(), sent])
+    // The bound allows for a busy machine. With the full timeout for the partitions, the stop would take 12 seconds.
+    expect(performance.now() - startedAt).toBeLessThan(11_500)
   })
 
   it('a start that does not fit shared tables is refused with the remedy, and creates nothing', async () => {
