@@ -26,8 +26,12 @@ export function routingValueOf(partitionBy: string, tenant: string, input: unkno
   return typeof value === 'string' && value !== '' ? value : null
 }
 
-/** Like `routingValueOf`, for an input that is still JSON text. Returns null if the text is not JSON. */
-export function routingValueIn(partitionBy: string, { tenant, input }: { readonly tenant: string; readonly input: string }): string | null {
+/** Like `routingValueOf`, for an input that is still JSON text. Returns null without `partitionBy`, or if the text is not JSON. */
+export function routingValueIn(
+  partitionBy: string | undefined,
+  { tenant, input }: { readonly tenant: string; readonly input: string },
+): string | null {
+  if (partitionBy === undefined) return null
   if (partitionBy === byTenant) return tenant
   try {
     return routingValueOf(partitionBy, tenant, JSON.parse(input))

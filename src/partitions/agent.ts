@@ -285,7 +285,7 @@ export class Agent implements RunningApp {
       throw new HeadraceError('not-ready', `The query '${message.query}' is defined only on other nodes. Retry the request.`)
     if (this.#queries !== null) return this.#queries.run(message, signal)
     const rule = query?.definition.partitionBy
-    const value = rule === undefined ? null : routingValueIn(rule, message)
+    const value = routingValueIn(rule, message)
     if (rule !== undefined && value === null) throw missingRoutingValueError(`query '${message.query}'`, rule)
     return this.#router
       .call(value, (owner) => owner.ask(message, signal))

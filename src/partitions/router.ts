@@ -89,7 +89,7 @@ export class Router {
 
   take(message: CommandMessage, caller: Caller): Taken {
     const rule = this.ruleOf(message.command)
-    const value = rule === undefined ? null : routingValueIn(rule, message)
+    const value = routingValueIn(rule, message)
     const command = new RoutedCommand(this, message, caller, value, rule !== byTenant)
     this.commandCount += 1
     command.send()

@@ -221,7 +221,7 @@ export class HeadraceApp implements App {
     const message = this.#message(command.name, input, options)
     const known = await this.#send(message, true, options.signal)
     const partitionBy = this.definition.commands.get(message.command)?.options.partitionBy
-    const routingValue = partitionBy === undefined ? undefined : (routingValueIn(partitionBy, message) ?? undefined)
+    const routingValue = routingValueIn(partitionBy, message) ?? undefined
     const address = { command: message.command, tenant: message.tenant, id: message.id, routingValue }
     const settled = async (signal = new AbortController().signal): Promise<Settled> => known ?? this.link.awaitOutcome(address, signal)
     const enqueued: Enqueued<Result, Code> = {

@@ -21,7 +21,7 @@ export function resizeTargetOf(definition: Definition, count: number): ResizeTar
       }
       return partitionOfValue(value, count)
     },
-    partitionOfSchedule: partitionOfValue,
+    partitionOfSchedule: (name) => partitionOfValue(name, count),
     receive(row, from, targetState) {
       const mark = targetState === null ? undefined : (JSON.parse(targetState) as ExchangeState).received[from]
       return isAfterMark(row, mark) ? asReceived(row, definition.commands) : null

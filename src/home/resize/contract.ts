@@ -14,8 +14,8 @@ export interface Routable {
 export interface ResizeTarget extends DeclaredLayout {
   /** Returns the new partition of a row, or a sentence that says why the row has none. */
   partitionOf(row: Routable, partitionBy: string | undefined): number | string
-  /** Returns the partition that runs a schedule if there are `count` partitions. */
-  partitionOfSchedule(name: string, count: number): number
+  /** Returns the new partition that runs a schedule. */
+  partitionOfSchedule(name: string): number
   /**
    * Converts a row of an outgoing lane of the partition `from` to the row that its target stores. Returns null if the
    * target has already stored it. `targetState` is the text that the old target stores in place of read positions.

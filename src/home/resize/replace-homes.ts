@@ -123,7 +123,7 @@ export async function replaceHomes(root: PostgresParticipant, plan: Resize): Pro
 function followUpStateOf(index: number, old: readonly { readonly row: Row }[], target: ResizeTarget): PipelineStatement[] {
   const records = old.flatMap(({ row }) =>
     (JSON.parse(String(row['schedules'] ?? '[]')) as [name: string, record: unknown][]).filter(
-      ([name]) => target.partitionOfSchedule(name, target.count) === index,
+      ([name]) => target.partitionOfSchedule(name) === index,
     ),
   )
   const areOriginal = old.map(({ row }) => row['is_original'])

@@ -48,8 +48,7 @@ function followUpOf(definition: Definition, name: string, schedule: Schedule, du
   const input = serializeInput(`command '${command.name}'`, schedule.input, definition.options)
   const id = `${name}@${new Date(dueAt).toISOString()}`
   const sender = { tenant: 'default', caller: '', cause: { schedule: name } }
-  const rule = command.options.partitionBy
-  const outgoing = outgoingLaneOf(rule === undefined ? null : routingValueIn(rule, { ...sender, input }), definition.partition)
+  const outgoing = outgoingLaneOf(routingValueIn(command.options.partitionBy, { ...sender, input }), definition.partition)
   return { row: { lane: outgoing ?? laneOf(command), due: 0, command: command.name, id, input, dueAt, links: 0, ...sender }, checked: null }
 }
 

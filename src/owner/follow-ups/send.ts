@@ -96,8 +96,7 @@ export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unkno
       isRefusal(error) ? invalid(`${sends} at index ${index}, which would be refused: ${error.message}`) : error
     try {
       const input = serializeInput(`command '${command.name}'`, given.input, limits)
-      const rule = command.options.partitionBy
-      const routingValue = rule === undefined ? null : routingValueIn(rule, { tenant, input })
+      const routingValue = routingValueIn(command.options.partitionBy, { tenant, input })
       if (name !== undefined) checkStaysWithSender(entry, partitionBy, routingValue)
       const outgoing = outgoingLaneOf(routingValue, context.partition)
       const row: NewFollowUp['row'] = {
