@@ -25,14 +25,15 @@ const mayImport = {
   app: ['databases', 'cache', 'command-log', 'queue'],
   home: ['connections', 'models', 'databases', 'queue', 'transaction'],
   link: ['app'],
-  owner: ['models', 'databases', 'cache', 'queue', 'command-log', 'app', 'home', 'link'],
-  cluster: ['command-log', 'app', 'home', 'link', 'owner'],
-  partitions: ['app', 'home', 'link', 'owner', 'cluster'],
+  watch: ['app', 'link'],
+  owner: ['models', 'databases', 'cache', 'queue', 'command-log', 'app', 'home', 'link', 'watch'],
+  cluster: ['command-log', 'app', 'home', 'link', 'watch', 'owner'],
+  partitions: ['app', 'home', 'link', 'watch', 'owner', 'cluster'],
 
   observe: ['queue', 'link'],
   admin: [],
-  process: ['queue', 'engines', 'app', 'home', 'link', 'owner', 'cluster', 'partitions', 'observe'],
-  edge: ['app', 'link', 'observe', 'admin', 'process'],
+  process: ['queue', 'engines', 'app', 'home', 'link', 'watch', 'owner', 'cluster', 'partitions', 'observe'],
+  edge: ['app', 'link', 'watch', 'observe', 'admin', 'process'],
 
   client: [],
   console: ['client'],
@@ -158,12 +159,12 @@ module.exports = {
     {
       name: 'dist-is-not-source',
       comment:
-        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation, what Jest runs, the programs of releases, and the ledger that an app file shares with tests.',
+        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation, what Jest runs, the programs of releases, and the files that an app file shares with tests.',
       severity: 'error',
       from: {
         path: '^(?:src|test)/',
         pathNot:
-          '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger)[.]ts$',
+          '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger|watch/scores)[.]ts$',
       },
       to: { path: '^dist/' },
     },

@@ -23,6 +23,7 @@ const overview: Polls = [
   [() => `activity?after=${Date.now() - 2_000}`, 1_000],
   [() => 'doctor', 10_000],
   [() => 'nodes', 5_000],
+  [() => 'watchers', 5_000],
 ]
 /** A filter that matches nothing is the most expensive search, because it always scans as far as it may. */
 const fruitlessSearch: Polls = [[() => 'commands?id=no-such-order&limit=50', 2_000]]

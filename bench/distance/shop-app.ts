@@ -14,26 +14,30 @@ type Order = { id: string; sku: string; buyer: string; quantity: number; price: 
 const url = process.env['BENCH_URL']
 const shop = url === undefined ? sqlite('shop') : postgres('shop', { url })
 
-const stock = table<Item>(shop, 'stock').key('sku')
+export const stock = table<Item>(shop, 'stock').key('sku')
 const wallets = table<Wallet>(shop, 'wallet').key('buyer')
 const orders = table<Order>(shop, 'orders').key('id')
 
-export const withTables = command('order.tables', {
-  input,
-  key: ({ sku }) => sku,
-  tables: { stock, wallets, orders },
-  async run({ id, input: { sku, buyer, quantity }, tables: { stock, wallets, orders } }) {
-    const item = await stock.get(sku)
-    if (item === null || item.remaining < quantity) return reject('sold-out')
-    const total = item.price * quantity
-    const wallet = await wallets.get(buyer)
-    if (wallet === null || wallet.balance < total) return reject('insufficient-funds')
-    stock.add(sku, { remaining: -quantity })
-    wallets.add(buyer, { balance: -total })
-    orders.insert({ id, sku, buyer, quantity, price: item.price })
-    return accept({ total })
-  },
-})
+export const orderWithTables = (invalidates?: (order: { readonly sku: string }) => string[]) =>
+  command('order.tables', {
+    input,
+    invalidates,
+    key: ({ sku }) => sku,
+    tables: { stock, wallets, orders },
+    async run({ id, input: { sku, buyer, quantity }, tables: { stock, wallets, orders } }) {
+      const item = await stock.get(sku)
+      if (item === null || item.remaining < quantity) return reject('sold-out')
+      const total = item.price * quantity
+      const wallet = await wallets.get(buyer)
+      if (wallet === null || wallet.balance < total) return reject('insufficient-funds')
+      stock.add(sku, { remaining: -quantity })
+      wallets.add(buyer, { balance: -total })
+      orders.insert({ id, sku, buyer, quantity, price: item.price })
+      return accept({ total })
+    },
+  })
+
+export const withTables = orderWithTables()
 
 export const withDecide = command('order.decide', {
   input,

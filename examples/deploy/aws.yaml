@@ -33,7 +33,8 @@ Resources:
       HealthyThresholdCount: 2
       UnhealthyThresholdCount: 2
       TargetGroupAttributes:
-        - { Key: load_balancing.algorithm.type, Value: least_outstanding_requests }
+        # least_outstanding_requests would count the streams of live queries, and send all commands to the newest node.
+        - { Key: load_balancing.algorithm.type, Value: round_robin }
         - { Key: deregistration_delay.timeout_seconds, Value: "65" }
   ApplicationListener:
     Type: AWS::ElasticLoadBalancingV2::Listener

@@ -41,7 +41,12 @@ static_resources:
       type: STRICT_DNS
       dns_refresh_rate: 1s
       connect_timeout: 1s
-      lb_policy: LEAST_REQUEST
+      # LEAST_REQUEST would count the streams of live queries, and send most commands to the newest node.
+      lb_policy: ROUND_ROBIN
+      # With the defaults, 1,024 streams would block all commands. The nodes limit watchers and commands separately.
+      circuit_breakers:
+        thresholds:
+          - { max_connections: 1000000, max_requests: 1000000, max_pending_requests: 1000000 }
       load_assignment:
         cluster_name: headrace
         endpoints:

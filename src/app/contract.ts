@@ -141,4 +141,14 @@ export interface App<
     input: NoInfer<Input>,
     options?: Omit<SubmitOptions, 'id'>,
   ): Promise<Result>
+  /**
+   * Yields the result of a query that has a key, and then each changed result. A slow loop skips to the newest result.
+   * The loop ends when `signal` aborts or the app stops. Until the first result, it throws the same errors as `query`.
+   * After that, transient errors are retried.
+   */
+  watch<Name extends string, Input, Output, Result>(
+    query: Query<Name, Input, Output, Result>,
+    input: NoInfer<Input>,
+    options?: Omit<SubmitOptions, 'id'>,
+  ): AsyncIterableIterator<Result>
 }

@@ -56,6 +56,14 @@ export const limitTable = Object.freeze({
   ),
   cacheBytesMax: number(64 * 1024 ** 2, 64 * 1024, 2 ** 40, 'Maximum total size of the query results cached in memory.'),
   queriesMax: number(1_000, 1, 1_000_000, 'Maximum number of concurrent queries. Further queries get 429 overloaded.'),
+  watchIdentityMs: number(60_000, 100, 86_400_000, 'A watcher of a live query who loses access gets results for at most this long.'),
+  watchLoadsMax: number(4, 1, 1_000, 'Maximum number of concurrent loads of one query for its watchers. Further loads wait.'),
+  watchBytesMax: number(
+    256 * 1024 ** 2,
+    1024,
+    2 ** 40,
+    'Maximum total size of the results that are being watched. The watchers of a result that does not fit get streams-full.',
+  ),
   inputBytesMax: number(256 * 1024, 64, 64 * 1024 ** 2, 'Maximum size of one input, as JSON.'),
   resultBytesMax: number(64 * 1024, 64, 16 * 1024 ** 2, 'Maximum size of one result, as JSON.'),
   jsonDepthMax: number(32, 2, 1_000, 'Maximum nesting depth of one input.'),
@@ -126,7 +134,14 @@ export type LimitName = keyof typeof limitTable
  * Limits that do not exist in an earlier release. They are optional, because programs and nodes built for that release
  * do not provide them.
  */
-type LaterLimit = 'deadLettersMax' | 'deadEventsMax' | 'sendBytesMax' | 'scheduledMax'
+type LaterLimit =
+  | 'deadLettersMax'
+  | 'deadEventsMax'
+  | 'sendBytesMax'
+  | 'scheduledMax'
+  | 'watchIdentityMs'
+  | 'watchLoadsMax'
+  | 'watchBytesMax'
 export type Limits = { readonly [K in Exclude<LimitName, LaterLimit>]: number } & { readonly [K in LaterLimit]?: number | undefined }
 
 export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {

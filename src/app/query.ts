@@ -38,7 +38,7 @@ export interface QueryDefinition<
   readonly databases?: H | undefined
   /**
    * Returns the cache key for the query's result. Without `key`, the result is not cached, and every call reads the
-   * databases.
+   * databases. Only a query with a key can be watched.
    *
    * A key has 1 to 512 bytes, and must be unique across all queries of the app. If a command lists the key in
    * `invalidates`, the cached result is dropped before the command's outcome is sent.

@@ -2,16 +2,18 @@
 import type { App } from '../app/contract.ts'
 import { findUnknownName, unknownNameMessage } from '../std/options/option-names.ts'
 import { fieldOf } from '../std/errors/thrown-values.ts'
-import { type Call, sendCommand, sendQuery, waitAbortedError } from './send-and-wait.ts'
+import { type Call, checkUrlLength, sendCommand, sendQuery, waitAbortedError } from './send-and-wait.ts'
 import { ClientError } from './error.ts'
 import type { Fetch } from './single-request.ts'
 import { normalizeHeaders, mergeHeaders } from './header-fields.ts'
 import { checkedId, newId } from './ids.ts'
 import { Deadline } from './deadline.ts'
 import { parametersOf } from './query-parameters.ts'
-import { platformFetch } from './platform-fetch.ts'
+import { NodeSelector, platformClock } from './node-selection.ts'
+import { platformFetch, streamingFetch } from './platform-fetch.ts'
 import { RetryLoop } from './retry-loop.ts'
-import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WithAnyHeaders } from './types.ts'
+import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WatchOptions, WithAnyHeaders } from './types.ts'
+import type { WatchRequest } from './watch-loop.ts'
 
 export interface ClientOptions {
   /**
@@ -35,6 +37,7 @@ export interface ClientOptions {
 const optionNames = ['urls', 'headers', 'timeoutMs', 'retryShare', 'fetch']
 const queryOptionNames = ['headers', 'signal', 'timeoutMs']
 const commandOptionNames = ['id', ...queryOptionNames]
+const watchOptionNames = ['onError', ...queryOptionNames]
 /** The longest delay that `setTimeout` supports. */
 const timeoutMsMax = 2 ** 31 - 1
 
@@ -50,8 +53,9 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
   checkNames('A client', options, optionNames)
   const { headers, retryShare = 0.2, fetch = platformFetch() } = options
   const timeoutMsDefault = checkedNumber('timeoutMs', options.timeoutMs ?? 30_000, 1, timeoutMsMax)
+  const urls = urlsOf(options.urls)
   const retryLoop = new RetryLoop({
-    urls: urlsOf(options.urls),
+    urls,
     retryShare: checkedNumber('retryShare', retryShare, 0, Number.POSITIVE_INFINITY),
     fetch,
   })
@@ -84,7 +88,41 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
     const parameters = parametersOf(input)
     return sendQuery(retryLoop, await prepareCall(name, options), parameters)
   }
-  return createCallProxy(command, '', new Map([['query', createCallProxy(query, '')]])) as Client<Of>
+  // Watches have their own node selector, so that commands never wait for a probe behind reconnecting watches.
+  const watchTransport = { nodes: new NodeSelector(urls, platformClock), fetch: options.fetch ?? streamingFetch }
+  const prepareWatch: PrepareWatch = (name, input, options) => {
+    checkNames(name, options, watchOptionNames)
+    const { onError } = options
+    if (onError !== undefined && typeof onError !== 'function') throw new ClientError('option-invalid', 'onError must be a function.')
+    const timeoutMs = checkedNumber('timeoutMs', options.timeoutMs ?? timeoutMsDefault, 1, timeoutMsMax)
+    const headers = typeof options.headers === 'function' ? options.headers : normalizeHeaders(options.headers)
+    const parameters = parametersOf(input)
+    checkUrlLength(name, parameters.exact)
+    return {
+      ...watchTransport,
+      name,
+      parameters,
+      timeoutMs,
+      onError,
+      prepareCall: (signal) => prepareCall(name, { headers, timeoutMs, signal }),
+    }
+  }
+  return createCallProxy(command, null, '', new Map([['query', createCallProxy(query, prepareWatch, '')]])) as Client<Of>
+}
+
+type PrepareWatch = (name: string, input: unknown, options: WatchOptions) => WatchRequest
+
+/** The query methods of all clients. */
+const queryMethods = new WeakMap<object, { readonly name: string; readonly prepareWatch: PrepareWatch }>()
+
+/** Validates the arguments of `watch`, and combines them with the options of the client that `query` belongs to. */
+export function watchRequestOf(query: object, input: unknown, options: WatchOptions): WatchRequest {
+  const method = queryMethods.get(query)
+  if (method !== undefined) return method.prepareWatch(method.name, input, options)
+  throw new ClientError(
+    'option-invalid',
+    'watch needs a query of a client, as in watch(client.query.seat.map, input). It cannot watch a command, another function or a promise.',
+  )
 }
 
 /**
@@ -126,17 +164,19 @@ type Send = (name: string, input: unknown, options?: WithAnyHeaders<CallOptions>
 const nameSegmentPattern = /^[a-z0-9_-]+$/
 
 /** Creates a proxy that turns property paths into names. For example, `calls.order.buy(input)` sends 'order.buy'. */
-function createCallProxy(send: Send, name: string, children = new Map<string, unknown>()): unknown {
+function createCallProxy(send: Send, prepareWatch: PrepareWatch | null, name: string, children = new Map<string, unknown>()): unknown {
   const call = (input: unknown, options?: WithAnyHeaders<CallOptions>): Promise<unknown> => send(name, input, options)
-  return new Proxy(call, {
+  const proxy = new Proxy(call, {
     get(_call, key) {
       // The proxy must not have a `then` method, or it would be mistaken for a promise.
       if (typeof key !== 'string' || key === 'then' || !nameSegmentPattern.test(key)) return undefined
-      const child = children.get(key) ?? createCallProxy(send, name === '' ? key : `${name}.${key}`)
+      const child = children.get(key) ?? createCallProxy(send, prepareWatch, name === '' ? key : `${name}.${key}`)
       children.set(key, child)
       return child
     },
   })
+  if (prepareWatch !== null && name !== '') queryMethods.set(proxy, { name, prepareWatch })
+  return proxy
 }
 
 function urlsOf(configured: string | readonly string[]): string[] {

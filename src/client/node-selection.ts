@@ -64,6 +64,8 @@ export interface Clock {
   readonly random: () => number
 }
 
+export const platformClock: Clock = { now: () => performance.now(), random: () => Math.random() }
+
 export class NodeSelector {
   readonly #clock: Clock
   readonly #all: readonly Node[]
@@ -78,6 +80,10 @@ export class NodeSelector {
     this.#clock = clock
     this.#all = urls.map((url) => new Node(url))
     this.#available = [...this.#all]
+  }
+
+  get count(): number {
+    return this.#all.length
   }
 
   /** True if at least one node is available, so that requests do not depend on probing a failed node. */

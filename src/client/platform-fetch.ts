@@ -54,6 +54,12 @@ export function platformFetch(): Fetch {
   }
 }
 
+/** The platform's `fetch` for an endless response, which neither the fast path nor an HTTP cache may buffer. */
+export const streamingFetch: Fetch = (url, init) => {
+  const uncached = { ...init, cache: 'no-store' as const }
+  return globalThis.fetch(url, uncached)
+}
+
 let cached: { readonly fetch: unknown; readonly key: symbol | undefined } | undefined
 
 /**

@@ -58,7 +58,7 @@ export function redirectAdvice({ to }: Redirect, url: string, path: string): str
 }
 
 const stripQuery = (address: string): string => address.replace(/[?#].*/, '')
-const originOf = (address: string): string => /^https?:\/\/[^/]+/i.exec(address)?.[0] ?? ''
+export const originOf = (address: string): string => /^https?:\/\/[^/]+/i.exec(address)?.[0] ?? ''
 const normalizeUrl = (address: string): string =>
   stripQuery(address)
     .toLowerCase()

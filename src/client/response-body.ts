@@ -47,7 +47,8 @@ export async function readBodyText(reply: ReplyBody): Promise<string | null> {
   return null
 }
 
-function readerOf(body: ReplyBody['body']): ReturnType<WebStream['getReader']> | null {
+/** Returns a reader for the chunks of a body, or null if the body is not a stream. */
+export function readerOf(body: ReplyBody['body']): ReturnType<WebStream['getReader']> | null {
   if (body === null || body === undefined) return null
   if (typeof fieldOf(body, 'getReader') === 'function') return (body as WebStream).getReader()
   const chunks = (body as Partial<AsyncIterable<Uint8Array | string>>)[Symbol.asyncIterator]?.()

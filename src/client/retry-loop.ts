@@ -16,7 +16,7 @@
 import { backoffMs, pause } from '../std/async/backoff.ts'
 import { sendRequest, type Fetch, type InFlightRequest, type Reply } from './single-request.ts'
 import { Deadline } from './deadline.ts'
-import { type Clock, type Node, NodeSelector } from './node-selection.ts'
+import { type Clock, type Node, NodeSelector, platformClock } from './node-selection.ts'
 import { isServed, mayHaveApplied, problemOf } from './problem-document.ts'
 import { RetryBudget } from './retry-budget.ts'
 import { UnresponsiveNodeDetector, type WatchedRequest } from './unresponsive-nodes.ts'
@@ -130,7 +130,7 @@ export class RetryLoop {
 
   constructor(options: RetryLoopOptions) {
     this.#options = options
-    this.#clock = options.clock ?? { now: () => performance.now(), random: Math.random }
+    this.#clock = options.clock ?? platformClock
     this.#nodes = new NodeSelector(options.urls, this.#clock)
     this.#budget = new RetryBudget(options.retryShare, this.#clock.now())
     const { now } = this.#clock

@@ -69,20 +69,19 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
 }
 
 /** The error codes which mean that the query's schema refused the input or threw an exception. */
-const schemaErrorCodes: ReadonlySet<unknown> = new Set(['input-invalid', 'handler-failed'])
+export const schemaErrorCodes: ReadonlySet<unknown> = new Set(['input-invalid', 'handler-failed'])
 
 /** Sends a query and returns its result. Throws `ClientError`. */
 export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asText }: QueryParameters): Promise<unknown> {
   const endAt = performance.now() + call.timeoutMs
-  const path = `/queries/${call.name}`
   const send = (parameters: string, limits: SendLimits) => {
-    const address = parameters === '' ? path : `${path}?${parameters}`
-    const request = { method: 'GET', path: address, headers: call.headers, body: null, read: readQueryResult } as const
+    const path = queryPathOf(call.name, parameters)
+    const request = { method: 'GET', path, headers: call.headers, body: null, read: readQueryResult } as const
     return retryLoop.send({ ...request, keepsRunning: true, hedge: queryHedge }, limits)
   }
   const isSchemaError = ({ result, reply }: SendResult<unknown>): boolean =>
     result === 'refused' && schemaErrorCodes.has(problemOf(reply)?.code)
-  if (exact.length > urlBytesMax) throw new ClientError('parameter-invalid', `${call.name}: ${tooLongMessage(exact)}`)
+  checkUrlLength(call.name, exact)
   let sent = await send(exact, call)
   // After a schema error, retry the query with every input value as a string. There are two possible reasons for the error. The
   // schema may expect strings. Or a node of an earlier release may have taken the URL parameter `$json` for an input field, which
@@ -92,13 +91,26 @@ export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asTex
     if (!isSchemaError(second)) sent = second
   }
   if (typeof sent.result === 'object') return sent.result.value
-  const error = errorOf(call, path, sent)
+  throw queryErrorOf(call, exact, sent.reply)
+}
+
+export function queryPathOf(name: string, parameters: string): string {
+  return parameters === '' ? `/queries/${name}` : `/queries/${name}?${parameters}`
+}
+
+/** Builds the error for a failed query. `exact` is the input in the form of URL parameters. */
+export function queryErrorOf(call: Call, exact: string, reply: Reply): ClientError {
+  const error = errorOf(call, queryPathOf(call.name, ''), { result: undefined, reply, inDoubt: false })
   const isTooLong = error.status === 414 || (error.status === 431 && exact.length > JSON.stringify(call.headers).length)
-  throw isTooLong ? new ClientError(error.code, `${call.name}: ${tooLongMessage(exact)}`, error) : error
+  return isTooLong ? new ClientError(error.code, `${call.name}: ${tooLongMessage(exact)}`, error) : error
 }
 
 /** No node accepts a longer URL, regardless of its `headerBytesMax`. */
 const urlBytesMax = 1024 ** 2
+
+export function checkUrlLength(name: string, parameters: string): void {
+  if (parameters.length > urlBytesMax) throw new ClientError('parameter-invalid', `${name}: ${tooLongMessage(parameters)}`)
+}
 
 function tooLongMessage(parameters: string): string {
   return `its input takes ${parameters.length} bytes in the URL, which is too long. Request less at a time, or raise the node's headerBytesMax and the limit of each proxy.`
@@ -138,7 +150,7 @@ function readQueryResult(reply: Reply): { readonly value: unknown } | 'refused' 
  * Treats any 4xx reply as a refusal, because a gateway or proxy may refuse a request in its own format. A 5xx reply is
  * a refusal only if it has a problem document.
  */
-function readRefusal(reply: Reply): 'refused' | undefined {
+export function readRefusal(reply: Reply): 'refused' | undefined {
   return reply.status >= 400 && (reply.status < 500 || problemOf(reply) !== null) ? 'refused' : undefined
 }
 

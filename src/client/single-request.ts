@@ -87,7 +87,7 @@ export async function sendRequest(
   }
 }
 
-async function readReply(fetched: Promise<FetchReply>, url: string, path: string): Promise<Reply> {
+export async function readReply(fetched: Promise<FetchReply>, url: string, path: string): Promise<Reply> {
   const reply = await fetched
   try {
     const { status } = reply

@@ -4,7 +4,7 @@ import { z } from 'zod'
 import type { Outcome } from '../app/contract.ts'
 import { accept, command, defineApp, query, reject } from '../index.ts'
 import type { AnyCommand } from '../app/command.ts'
-import { type Client, createClient, type Fetch } from './index.ts'
+import { type Client, createClient, type ClientError, type Fetch, watch } from './index.ts'
 
 const order = z.object({ sku: z.string(), quantity: z.int().default(1) })
 const app = defineApp({
@@ -65,5 +65,29 @@ describe('a client of an app', () => {
 
   it('accepts the global fetch as its fetch option', () => {
     expectTypeOf(fetch).toExtend<Fetch>()
+  })
+})
+
+describe('watch', () => {
+  it('takes the input of the query, and yields its result', async () => {
+    for await (const result of watch(client.query.order.buy, { id: '1' }))
+      expectTypeOf(result).toEqualTypeOf<{ readonly id: string; readonly tags: readonly string[] }>()
+    watch(
+      client.query.order.buy,
+      { id: '1' },
+      { headers: async () => new Headers(), onError: (error) => expectTypeOf(error).toEqualTypeOf<ClientError>() },
+    )
+    // @ts-expect-error the id is missing
+    watch(client.query.order.buy, {})
+    // @ts-expect-error there is no such field
+    watch(client.query.order.buy, { id: '1', colour: 'red' })
+    // @ts-expect-error a command cannot be watched
+    watch(client.order.buy, { sku: 'a' })
+    // @ts-expect-error this is only the prefix of a name
+    watch(client.query.order, { id: '1' })
+  })
+
+  it('accepts any query if the type of the app is unknown', async () => {
+    for await (const result of watch(createClient({ urls: '/' }).query.a, { b: 1 })) expectTypeOf(result).toBeAny()
   })
 })

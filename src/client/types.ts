@@ -4,6 +4,7 @@
  */
 import type { App, Outcome } from '../app/contract.ts'
 import type { Received } from '../std/json/received-type.ts'
+import type { ClientError } from './error.ts'
 
 export type HeaderFields = Readonly<Record<string, string>>
 
@@ -34,6 +35,17 @@ export interface CommandOptions extends CallOptions {
    * ASCII characters. Default: a newly generated id.
    */
   readonly id?: string | undefined
+}
+
+export interface WatchOptions {
+  /** Headers that replace the client's headers with the same names. A function is called again before each reconnect. */
+  readonly headers?: HeadersOption | undefined
+  /** Closes the connection, and ends the loop without an error. */
+  readonly signal?: AbortSignal | undefined
+  /** The timeout for the first result, in milliseconds. Default: the client's `timeoutMs`. */
+  readonly timeoutMs?: number | undefined
+  /** Called with each error after which the watch reconnects. If the function throws, the loop throws the same error. */
+  readonly onError?: ((error: ClientError) => void) | undefined
 }
 
 /**

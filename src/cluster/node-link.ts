@@ -1,6 +1,6 @@
 /**
  * The link that edges use when several nodes share a home. It accepts every request. Commands go to the node that owns
- * home (see `ownership.ts`), which may be this node. Queries run on this node.
+ * home (see `ownership.ts`), which may be this node. Queries run on this node, and live queries on the owner.
  *
  * When the owner changes, commands without a response are resent to the next owner in their original order, so callers
  * only wait a little longer. An id is applied only once, so resending causes no duplicates.
@@ -26,10 +26,13 @@ import {
   type Sender,
   type Settled,
   type Taken,
+  type WatchMessage,
 } from '../link/contract.ts'
 import { componentOperations } from '../link/component-attention.ts'
 import { callOperation, createOperations } from '../link/forward.ts'
 import { ownerExitedError } from '../link/outbound-calls.ts'
+import type { WatchReply } from '../link/watch-contract.ts'
+import { rethrowOwnerError } from '../watch/outdated-owner.ts'
 import { validateCommand } from '../owner/admission/validate.ts'
 import { noServices } from '../owner/operator-requests.ts'
 import { describeOwnedApp } from '../owner/owner.ts'
@@ -268,6 +271,21 @@ export class NodeLink implements Link, CommandHolder {
     return result ?? queries.run(message, signal)
   }
 
+  async watch(message: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
+    const { definition, queries } = this.#dependencies
+    const query = definition.queries.get(message.query)
+    const watchOnOwner = (): Promise<WatchReply> => this.#callOwner((owner) => owner.watch(message, signal), signal)
+    if (query !== undefined) {
+      const isRemote = this.#ownership.role !== 'owner'
+      // During a deployment, this node's rules for access may be stricter than the owner's.
+      if (isRemote && message.poll === undefined) await queries.keyOf(message)
+      return watchOnOwner().catch((error: unknown) => rethrowOwnerError(error, query, isRemote))
+    }
+    const reply = await this.#remoteNames.forwardQuery(message.query, watchOnOwner)
+    if (reply === null) throw queries.unknownQueryError(message.query)
+    return reply
+  }
+
   async outcome(address: CommandAddress): Promise<OutcomeState> {
     // The command is still pending on this node, so the owner may not know about it.
     if (this.#pending.has(address)) return { state: 'pending' }
@@ -307,7 +325,7 @@ export class NodeLink implements Link, CommandHolder {
   }
 
   /** Calls the current owner of home. If the owner changes during the call, repeats the call on the next owner. */
-  async #callOwner<Result>(call: (owner: Link) => Promise<Result>, signal?: AbortSignal): Promise<Result> {
+  async #callOwner<Result>(call: (owner: Required<Link>) => Promise<Result>, signal?: AbortSignal): Promise<Result> {
     for (;;) {
       while (this.#ownership.role === 'changing')
         await withAbort(this.#ownership.waitForTransition(), signal, () => {

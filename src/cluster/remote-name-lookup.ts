@@ -63,7 +63,7 @@ export class RemoteNames {
    * Forwards a query to the owner and returns the result. Returns null if no node defines the query. Throws 'not-ready'
    * if only a standby defines it.
    */
-  async forwardQuery(query: string, queryOwner: () => Promise<string>): Promise<string | null> {
+  async forwardQuery<Result>(query: string, queryOwner: () => Promise<Result>): Promise<Result | null> {
     const definesQuery = ({ about }: NodeRow): boolean => about.queries?.includes(query) === true
     if (!this.#otherNodes.some(definesQuery)) await this.#refreshFor(query)
     const { clusterState } = this.#dependencies.heartbeats()

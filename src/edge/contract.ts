@@ -11,7 +11,7 @@ export interface ServedApp {
   /** True if the owner runs in a separate process. */
   readonly apart: boolean
   /** The app's limits that the edges also need. They have their default values until the app has been loaded. */
-  readonly limits: Pick<Limits, 'jsonDepthMax' | 'stopTimeoutMs'>
+  readonly limits: Pick<Limits, 'jsonDepthMax' | 'stopTimeoutMs' | 'watchIdentityMs'>
   /** Resolves with the reason if the app's separate processes have failed permanently. */
   readonly failure?: Promise<HeadraceError>
   /** Resolves when the app has been loaded. From then on, a server that starts to listen has an app to serve. */

@@ -60,9 +60,15 @@ export const edgeTable = Object.freeze({
     1_000,
     1,
     1_000_000,
-    'Maximum number of open event streams, shared among tenants. Further streams get 429 streams-full.',
+    'Maximum number of event streams that wait for an outcome, shared among tenants. Further streams get 429 streams-full.',
   ),
   eventStreamMsMax: number(600_000, 10, timerMsMax, 'Maximum lifetime of one event stream. The client may reopen the stream.'),
+  watchersMax: number(
+    20_000,
+    1,
+    1_000_000,
+    'Maximum number of open streams of live queries, shared among tenants. They do not count toward connectionsMax or eventStreamsMax.',
+  ),
   heartbeatMs: number(15_000, 10, timerMsMax, 'Interval between the comments that keep an event stream open.'),
   statusTimeoutMs: number(
     1_000,

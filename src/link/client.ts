@@ -33,6 +33,7 @@ import {
   type RequestName,
   type Sender,
   type Settled,
+  type WatchMessage,
 } from './contract.ts'
 import { protocolError, fitsFrame, type Frame, FrameWriter, textBytesMax } from './frames.ts'
 import { ReconnectingSocket } from './reconnecting-socket.ts'
@@ -40,6 +41,7 @@ import { createOperations } from './forward.ts'
 import { deserializeError, noCallNumber, pingMethod, statuses, toEdge, toOwner } from './protocol.ts'
 import { ownerExitedError, type OutboundCall, OutboundCommand, OutboundRequest } from './outbound-calls.ts'
 import { withTracing } from './tracing.ts'
+import type { WatchReply } from './watch-contract.ts'
 
 export interface LinkClientOptions {
   /** Opens a connection to the current owner. Called again for each new owner. Returns null while the owner's address is unknown. */
@@ -78,7 +80,7 @@ const unreadMsMax = 200
  * The limit must let a query survive crashes that a command causes. With the default `retries`, one command can crash
  * the owner five times.
  */
-const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 8 }
+const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 8, watch: 8 }
 /** See `limitsResends`. */
 const commandAttemptsMax = 3
 
@@ -171,6 +173,10 @@ export class LinkClient implements Link {
 
   ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
     return this.#request('ask', [message], signal)
+  }
+
+  watch(message: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
+    return this.#request('watch', [message], signal)
   }
 
   /**

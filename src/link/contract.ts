@@ -25,6 +25,7 @@ import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpView } fr
 import type { HealthMetrics } from './health-contract.ts'
 import type { Activity, CommandFilter, CommandPage, CommandStory } from './history-contract.ts'
 import type { FollowUpPage, PartitionView, Routes } from './partition-contract.ts'
+import type { WatchFields, WatchReply } from './watch-contract.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
 export const unavailableMsMax = 30_000
@@ -139,6 +140,10 @@ export interface QueryMessage extends Sender {
   /** The partition whose database the reader uses, if each partition has its own. */
   readonly partition?: number | undefined
 }
+
+export interface WatchMessage extends QueryMessage, WatchFields {}
+
+export type WatchRequest = (message: WatchMessage, signal?: AbortSignal) => Promise<WatchReply>
 
 /** The facts about an app that an edge needs, because the edge does not load the app itself. */
 export interface AppDescription {
@@ -359,6 +364,12 @@ export interface Link {
   awaitOutcome(address: CommandAddress, signal: AbortSignal): Promise<Settled>
   /** Runs a query and returns its result as JSON text. */
   ask(message: QueryMessage, signal?: AbortSignal): Promise<string>
+  /**
+   * Checks a watcher's access, or polls for the result of a live query. A result includes every commit that was
+   * acknowledged before the call. Throws the errors of `ask`, 'query-not-watchable', 'watch-outdated' or 'streams-full'.
+   * A link that was written for an earlier release lacks this method.
+   */
+  watch?: WatchRequest
   readonly operations: Operations
 }
 
@@ -428,6 +439,7 @@ const requestTable: Record<RequestName, RoutingRule> = {
   outcome: {},
   awaitOutcome: { abortable: true },
   ask: { abortable: true, text: true },
+  watch: { abortable: true },
 }
 
 export const operationNames = Object.keys(operationTable) as readonly OperationName[]

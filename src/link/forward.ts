@@ -15,9 +15,11 @@ export function createOperations<Name extends OperationName>(
   return Object.fromEntries(names.map((name) => [name, (...args: unknown[]) => handle(name, args)])) as never
 }
 
+const rejectMissing = (name: string): Promise<never> =>
+  Promise.reject(new HeadraceError('route-unknown', `The link of this app has no '${name}'.`))
+
 export function callOperation(link: Link, name: OperationName, args: readonly unknown[]): Promise<unknown> {
-  if (link.operations[name] === undefined)
-    return Promise.reject(new HeadraceError('route-unknown', `The link of this app has no '${name}'.`))
+  if (link.operations[name] === undefined) return rejectMissing(name)
   return (link.operations[name] as Call)(...args)
 }
 
@@ -32,6 +34,7 @@ export function rethrowExplainingRelease(error: unknown, name: OperationName, la
 
 /** `context` is the request's second argument: an `AbortSignal`, or the request object of the user's own server. */
 export function callRequest(link: Link, name: RequestName, argument: unknown, context: unknown): Promise<unknown> {
+  if (link[name] === undefined) return rejectMissing(name)
   return (link[name] as Call)(argument, context)
 }
 
@@ -39,7 +42,7 @@ export function callRequest(link: Link, name: RequestName, argument: unknown, co
  * Returns a link that forwards each call to the link that `getLink` returns at that time. If `getLink` throws, the call
  * fails with that error.
  */
-export function forward(getLink: () => Link): Omit<Link, 'identity'> & { readonly operations: Required<Operations> } {
+export function forward(getLink: () => Link): Omit<Required<Link>, 'identity'> & { readonly operations: Required<Operations> } {
   const forwardRequest = (name: RequestName): Call => {
     // This function is not `async`, because that would allocate an extra promise for every query.
     return (argument, context) => {
@@ -51,7 +54,7 @@ export function forward(getLink: () => Link): Omit<Link, 'identity'> & { readonl
     }
   }
   return {
-    ...(Object.fromEntries(requestNames.map((name) => [name, forwardRequest(name)])) as unknown as Pick<Link, RequestName>),
+    ...(Object.fromEntries(requestNames.map((name) => [name, forwardRequest(name)])) as unknown as Pick<Required<Link>, RequestName>),
     describe: async () => getLink().describe(),
     take: (message, caller) => {
       let link: Link

@@ -116,7 +116,7 @@ export class RemoteRequest implements InboundCall {
   }
 
   get mayBeResent(): boolean {
-    return this.method === 'ask'
+    return this.method === 'ask' || this.method === 'watch'
   }
 
   get isFromCaller(): boolean {

@@ -12,7 +12,7 @@ import { type FollowUpDependencies, FollowUps } from './follow-ups/follow-ups.ts
 import { Backlog } from './backlog/backlog.ts'
 
 export interface OpenOwnerOptions
-  extends Omit<OwnerDependencies, 'home' | 'queries' | 'queues' | 'followUps' | 'resendWindowMs'>,
+  extends Omit<OwnerDependencies, 'home' | 'queries' | 'queues' | 'followUps' | 'resendWindowMs' | 'watchOnAgent'>,
     Pick<FollowUpDependencies, 'performRunner'> {
   /** Receives `FollowUpInspection.idleUntil` of each new owner, with which a test of an app moves its clock. */
   readonly onOpen?: ((idleUntil: () => number | null) => void) | undefined
@@ -30,8 +30,8 @@ export interface OpenOwnerOptions
   readonly stopping?: AbortSignal | undefined
   /** True if there are other nodes, which may have sent commands to a previous owner. */
   readonly hasOtherNodes: boolean
-  /** Present for a partition. It reaches all partitions of the app, for the queries of `perform` and for follow-ups. */
-  readonly allPartitions?: Required<Pick<FollowUpDependencies, 'ask' | 'deliver'>> | undefined
+  /** Present for a partition. It reaches all partitions of the app, for the queries of `perform`, for follow-ups and for live queries. */
+  readonly allPartitions?: Required<Pick<FollowUpDependencies, 'ask' | 'deliver'> & Pick<OwnerDependencies, 'watchOnAgent'>> | undefined
 }
 
 /** Builds the options with which home is opened for an app. */
@@ -116,7 +116,11 @@ export async function openOwner({
       isFirst,
     )
     const resendWindowMs = isFirst ? 0 : unavailableMsMax
-    const owner = new Owner({ ...dependencies, home, queries, queues, followUps, resendWindowMs }, backlog, counts)
+    const owner = new Owner(
+      { ...dependencies, home, queries, queues, followUps, resendWindowMs, watchOnAgent: allPartitions?.watchOnAgent },
+      backlog,
+      counts,
+    )
     dependencies.onOpen?.(() => owner.followUpInspection.idleUntil())
     return owner
   } catch (error) {

@@ -30,8 +30,11 @@ import type {
   Sender,
   Settled,
   Taken,
+  WatchMessage,
 } from '../link/contract.ts'
 import type { HealthMetrics } from '../link/health-contract.ts'
+import type { WatchReply } from '../link/watch-contract.ts'
+import { WatchService } from '../watch/watch-service.ts'
 import { dropOldest } from '../std/collections/drop-oldest.ts'
 import { detach } from '../std/async/detach.ts'
 import { publish } from '../std/diagnostics.ts'
@@ -90,6 +93,8 @@ export interface OwnerDependencies {
   readonly queries: Queries
   readonly queues: Queues
   readonly followUps: FollowUps
+  /** Present for a partition. It passes a request to the agent of this node. */
+  readonly watchOnAgent?: Link['watch'] | undefined
   /** Reports the owner's activity to the supervisor that monitors this process. Null if the process is not monitored. */
   readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
   readonly authenticator: Authenticator
@@ -133,6 +138,7 @@ export class Owner implements Link {
   readonly #firstResends = new WeakSet<Caller>()
   readonly #validationQueue: ValidationQueue
   readonly #idStatus: IdStatus
+  readonly #watchService: WatchService
   /** Null if the app has no command queue in front of it. */
   readonly #bulkPublishQueue: BulkPublishQueue | null
   #state: OwnerStatus['state'] = 'ready'
@@ -149,6 +155,7 @@ export class Owner implements Link {
     this.#home = home
     this.#backlog = backlog
     this.#lastCounts = counts
+    this.#watchService = new WatchService(definition, dependencies.queries)
     this.#writeHealth = new WriteHealth(home, this.#lifetime, definition.commands)
     this.#exhaustedLimits = new ExhaustedLimits(definition.options, backlog.admission, publicNamesOf(definition.commands))
     this.#rateLimiter = new RateLimiter(definition.rates, definition.commands)
@@ -335,6 +342,13 @@ export class Owner implements Link {
     return this.#dependencies.queries.run(message, signal)
   }
 
+  async watch(message: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
+    const closed = this.#closedError()
+    if (closed !== null) throw closed
+    const { watchOnAgent } = this.#dependencies
+    return message.isRouted && watchOnAgent ? watchOnAgent(message, signal) : this.#watchService.watch(message, signal)
+  }
+
   /** The reason why a write would fail although this owner is running. Null if a write would succeed. */
   get problem(): string | null {
     if (this.#state !== 'ready') return null
@@ -445,6 +459,7 @@ export class Owner implements Link {
   /** Refuses all waiting callers with the given error. */
   #close(error: HeadraceError): void {
     this.#validationQueue.close(error)
+    this.#watchService.close()
     this.#backlog.close(error)
     this.#bulkPublishQueue?.close(error)
   }

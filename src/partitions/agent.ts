@@ -9,7 +9,6 @@ import { randomUUID } from 'node:crypto'
 import { publicNamesOf } from '../app/command.ts'
 import { identityRule } from '../app/identify-caller.ts'
 import { routingRulesOf, shardsOf, sharesTables } from '../app/partitioning.ts'
-import { missingRoutingValueError, routingValueIn } from '../app/routing.ts'
 import { checkTables, type OpenAppOptions, type RunningApp } from '../cluster/open-app.ts'
 import { homeServerOf } from '../home/file-locations.ts'
 import type {
@@ -26,17 +25,17 @@ import type {
   Sender,
   Settled,
   Taken,
+  WatchMessage,
 } from '../link/contract.ts'
 import { callOperation } from '../link/forward.ts'
 import type { FollowUpPage, Routes } from '../link/partition-contract.ts'
+import type { WatchReply } from '../link/watch-contract.ts'
 import { Authenticator } from '../owner/authenticator.ts'
 import { closeEngines } from '../owner/command-queue/open.ts'
 import { checkSchedules } from '../owner/follow-ups/schedules.ts'
 import { ProblemLog } from '../owner/health/problem-log.ts'
 import { describeOwnedApp } from '../owner/owner.ts'
-import { Queries } from '../owner/queries/query-service.ts'
 import { pause } from '../std/async/backoff.ts'
-import { Coalescer } from '../std/async/coalescer.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
@@ -49,6 +48,7 @@ import { agentOperations } from './operations/agent-operations.ts'
 import { OutcomeLookup } from './outcomes.ts'
 import { locationOf } from './partition-definition.ts'
 import { PartitionProblems } from './problems.ts'
+import { QueryRouting } from './query-routing.ts'
 import { Router } from './router.ts'
 
 /** The longest time between two updates of the placement, and the longest wait of an edge for new routes, in milliseconds. */
@@ -74,8 +74,7 @@ export class Agent implements RunningApp {
   readonly #outcomes: OutcomeLookup
   readonly #problems: PartitionProblems
   readonly #authenticator: Authenticator
-  /** Null if each partition has its own database, and serves its own queries. */
-  #queries: Queries | null = null
+  readonly #queryRouting: QueryRouting
   /** Ends after the node has stopped. Until then, the routes stay up to date. */
   readonly #running = new Lifetime()
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
@@ -117,7 +116,11 @@ export class Agent implements RunningApp {
       onChange: () => this.#update(),
     }
     const membership = createMembership(options, name, declared, member)
-    const allPartitions = { ask: (message: QueryMessage) => this.ask(message), deliver: (page: FollowUpPage) => this.#deliver(page) }
+    const allPartitions = {
+      ask: (message: QueryMessage) => this.ask(message),
+      watchOnAgent: this.watch.bind(this),
+      deliver: (page: FollowUpPage) => this.#deliver(page),
+    }
     this.#options = options
     this.#membership = membership
     this.identity = identityRule(definition)
@@ -139,6 +142,7 @@ export class Agent implements RunningApp {
       onChange: member.onChange,
       onFailure: (error) => this.#failIfFatal(error),
     })
+    this.#queryRouting = new QueryRouting(definition, this.#router, this.#partitions)
     this.#problems = new PartitionProblems(membership, this.#partitions, this.#router)
     this.operations = {
       ...agentOperations({
@@ -147,7 +151,7 @@ export class Agent implements RunningApp {
         partitions: this.#partitions,
         router: this.#router,
         problems: this.#problems,
-        queries: () => this.#queries,
+        queries: () => this.#queryRouting.queries,
         readiness: () => this.#readiness,
       }),
       routes: (version, hasUnreadCalls) => this.#nextRoutes(version, hasUnreadCalls),
@@ -190,22 +194,10 @@ export class Agent implements RunningApp {
     await Promise.all(shardsOf(definition.databases)?.map((_, index) => check(index)) ?? [])
   }
 
-  /** Any partition may invalidate any result, so the cache asks all homes before it returns a result. */
   async #openQueries(): Promise<void> {
-    const { definition, previousOwner, openLoader } = this.#options
-    const membership = this.#membership
+    const { previousOwner, openLoader } = this.#options
     if (previousOwner === null) await checkTables(this.#options)
-    const loader = await openLoader()
-    const refreshes = new Coalescer(async () => {
-      const keys = (await membership.invalidatedKeys?.()) ?? null
-      await (keys === null ? queries.clear() : queries.invalidate(new Set(keys)))
-    })
-    const queries: Queries = new Queries(
-      definition,
-      { load: (message, timeoutMs) => loader.load({ ...message, silences: membership.timeoutCount }, timeoutMs) },
-      () => refreshes.run(),
-    )
-    this.#queries = queries
+    this.#queryRouting.serveSharedTables(this.#membership, await openLoader())
   }
 
   async #waitUntil(isDone: () => boolean, ms: number, signal?: AbortSignal): Promise<void> {
@@ -278,21 +270,12 @@ export class Agent implements RunningApp {
     return this.#outcomes.wait(address, signal)
   }
 
-  async ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
-    const { queries } = this.#options.definition
-    const query = queries.get(message.query)
-    if (query === undefined && this.#partitions.nodes.some((node) => node.queries.includes(message.query)))
-      throw new HeadraceError('not-ready', `The query '${message.query}' is defined only on other nodes. Retry the request.`)
-    if (this.#queries !== null) return this.#queries.run(message, signal)
-    const rule = query?.definition.partitionBy
-    const value = routingValueIn(rule, message)
-    if (rule !== undefined && value === null) throw missingRoutingValueError(`query '${message.query}'`, rule)
-    return this.#router
-      .call(value, (owner) => owner.ask(message, signal))
-      .catch((error: unknown) => {
-        const isOnlyHere = query !== undefined && HeadraceError.is(error) && error.code === 'query-unknown'
-        throw isOnlyHere ? new HeadraceError('not-ready', `The partition's owner does not define the query '${message.query}' yet.`) : error
-      })
+  ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
+    return this.#queryRouting.ask(message, signal)
+  }
+
+  watch(message: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
+    return this.#queryRouting.watch(message, signal)
   }
 
   get #readiness(): Readiness {
@@ -323,7 +306,7 @@ export class Agent implements RunningApp {
       await partitions.close(halfMs)
       this.#running.end()
       this.#router.close()
-      await this.#queries?.close()
+      await this.#queryRouting.close()
       await withTimeout(closeEngines(definition), closeMsMax).catch(() => undefined)
       await this.#membership.close()
       if (this.#state === 'stopping') this.#state = 'stopped'

@@ -15,7 +15,7 @@ import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } 
 import { noCounts, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open-query-readers.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
-import type { CommandMessage, Link, NodeAddress, Sender, Settled, Taken } from '../link/contract.ts'
+import type { CommandMessage, Link, NodeAddress, QueryMessage, Settled, Taken } from '../link/contract.ts'
 import { forward } from '../link/forward.ts'
 import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/abortable-wait.ts'
@@ -30,6 +30,9 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { withTimeout } from '../std/async/timeout.ts'
+import { publish } from '../std/diagnostics.ts'
+import { iterateResults } from '../watch/result-iterator.ts'
+import { Subscriptions } from '../watch/subscriptions.ts'
 import { isBundled, version } from './package-info.ts'
 import { startInProcess } from './partitions-in-process.ts'
 
@@ -61,6 +64,7 @@ export class HeadraceApp implements App {
   #running: Running | null = null
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', `The app '${this.name}' was stopped.`))
   #failure: unknown = null
+  readonly #subscriptions: Subscriptions
   readonly #addresses = new Set<NodeAddress>()
   readonly #dependencies: AppDependencies
 
@@ -71,6 +75,8 @@ export class HeadraceApp implements App {
     const owner = (): RunningApp => this.#owner()
     const link = forward(owner)
     this.link = { ...link, identity: identityRule(this.definition), take: withTracing(link.take) }
+    this.#subscriptions = new Subscriptions(this.link, () => definition.options)
+    this.#lifetime.onClose(() => this.#subscriptions.close())
     this.gateway = gatewayOf(definition, this.link)
     this.deadLetters = {
       list: async (options = {}) => {
@@ -240,9 +246,31 @@ export class HeadraceApp implements App {
     options: Omit<SubmitOptions, 'id'> = {},
   ): Promise<Result> {
     checkCall('query()', 'query', query, options)
-    const { name } = query
-    const text = serializeInput(`query '${name}'`, input, this.definition.options)
-    return JSON.parse(await this.link.ask({ query: name, ...senderOf(options), input: text }, options.signal)) as Result
+    return JSON.parse(await this.link.ask(this.#queryMessage(query.name, input, options), options.signal)) as Result
+  }
+
+  watch<Name extends string, Input, Output, Result>(
+    query: Query<Name, Input, Output, Result>,
+    input: NoInfer<Input>,
+    options: Omit<SubmitOptions, 'id'> = {},
+  ): AsyncIterableIterator<Result> {
+    checkCall('watch()', 'query', query, options)
+    this.#lifetime.throwIfClosed()
+    return iterateResults({
+      subscriptions: this.#subscriptions,
+      message: this.#queryMessage(query.name, input, options),
+      signals: [options.signal, this.#lifetime.signal],
+      onInterrupt: ({ message }) =>
+        publish('headrace:notice', () => ({
+          app: this.name,
+          level: 'warn',
+          message: `The live query '${query.name}' is retried: ${message}`,
+        })),
+    })
+  }
+
+  #queryMessage(query: string, input: unknown, { tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): QueryMessage {
+    return { query, tenant, caller: serializeCaller(caller), input: serializeInput(`query '${query}'`, input, this.definition.options) }
   }
 
   #message(command: string, input: unknown, { id = randomUUID(), tenant = 'default', caller }: SubmitOptions): CommandMessage {
@@ -307,8 +335,4 @@ function checkCall(method: string, kind: 'command' | 'query', called: { readonly
 
 async function closeReaders(readers: ReadersByPartition): Promise<void> {
   await withTimeout(Promise.all([...readers.values()].map((each) => each.close())), readersCloseMsMax)
-}
-
-function senderOf({ tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): Sender {
-  return { tenant, caller: serializeCaller(caller) }
 }

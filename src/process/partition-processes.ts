@@ -5,6 +5,7 @@
 import { rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { availableParallelism } from 'node:os'
+import { waitingMax, waitingUnitsMax } from '../cluster/pending-command.ts'
 import { LinkClient } from '../link/client.ts'
 import { unavailableMsMax } from '../link/contract.ts'
 import { forward } from '../link/forward.ts'
@@ -20,9 +21,6 @@ import { previousOwnerOf } from './owner-heartbeats.ts'
 import type { OwnerConfig } from './owner-config.ts'
 import { makePaths } from './paths.ts'
 
-/** The limits on the requests that wait for the agent, or for a partition's process. Commands do not use these links. */
-const waitingMax = 10_000
-const waitingUnitsMax = 1024 ** 3
 /** The time that a new process has to load the app, in milliseconds. */
 const loadMsMax = 60_000
 
@@ -86,7 +84,8 @@ export function startProcess(launch: PartitionLaunch, agent: OwnerConfig, agentL
 export function linkToAgent(path: string, metrics: () => Promise<string>): AllPartitions {
   const link = localLink(path)
   link.metrics = metrics
-  return { ask: (message) => link.ask(message), deliver: forward(() => link).operations.deliver }
+  const { ask, watch, operations } = forward(() => link)
+  return { ask, watchOnAgent: watch, deliver: operations.deliver }
 }
 
 function withPartition(log: Logger, partition: number): Logger {

@@ -104,7 +104,7 @@ describe.skipIf(serverMissing('nginx') !== null)(['a running nginx', serverMissi
   async function nginx(nodes: FakeCluster, includes = true): Promise<{ server: Server; include: string; config: string; more: string }> {
     const folder = temporaryFolder()
     const [include, more] = [join(folder, 'nodes.conf'), join(folder, 'more.conf')]
-    const first = `# The last good one.\nupstream headrace { server ${nodes.all[0]?.address}; }\n`
+    const first = `# The last good one.\nupstream headrace { server ${nodes.all[0]?.address}; }\nupstream headrace-watchers { server ${nodes.all[0]?.address}; }\n`
     writeFileSync(include, first)
     writeFileSync(more, '')
     const place = { host: '127.0.0.1', port: 54_321 }

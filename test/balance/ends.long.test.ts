@@ -101,7 +101,10 @@ describe.skipIf(serverMissing('nginx') !== null)(['nginx', serverMissing('nginx'
   it('removes the reload marker, which disables keep-alive, if headrace balance is killed during a reload', async () => {
     const nodes = await FakeCluster.start(1)
     const include = join(temporaryFolder(), 'nodes.conf')
-    writeFileSync(include, `upstream headrace { server ${nodes.all[0]?.address}; }\n`)
+    writeFileSync(
+      include,
+      `upstream headrace { server ${nodes.all[0]?.address}; }\nupstream headrace-watchers { server ${nodes.all[0]?.address}; }\n`,
+    )
     const text = await configurationOf({ program: 'nginx', nodes: [], running: { include } }, { host, port: 54_321 })
     const server = await startBalancerProgram('nginx', (_directory, port) => text.replace('54321', String(port)))
     afterTest(() => server.stop())

@@ -23,6 +23,8 @@ export interface FakeNode {
   held: (() => void)[] | null
   /** The headers of the last client request. Health checks and requests for the node list do not count. */
   headers: IncomingHttpHeaders
+  /** The number of open event streams. A stream sends the node's address as its only result. */
+  streams: number
   stop(): void
 }
 
@@ -51,6 +53,15 @@ export class FakeCluster {
         response.end('{}')
       } else if (url === '/admin/nodes') {
         response.end(JSON.stringify(this.document()))
+      } else if (headers.accept === 'text/event-stream') {
+        node.streams++
+        // HAProxy notices that a client has left only when it writes to the client.
+        const heartbeat = setTimeout(() => response.write(':\n\n', () => heartbeat.refresh()), 500)
+        response.once('close', () => {
+          clearTimeout(heartbeat)
+          node.streams--
+        })
+        response.writeHead(200, { 'content-type': 'text/event-stream', connection: 'close' }).write(`retry: 100\n\ndata: ${address}\n\n`)
       } else {
         node.headers = headers
         if (headers.cookie !== undefined) response.setHeader('set-cookie', headers.cookie.slice(0, 8_000))
@@ -67,6 +78,7 @@ export class FakeCluster {
       ready: true,
       held: null,
       headers: {},
+      streams: 0,
       stop: () => {
         server.close()
         server.closeAllConnections()

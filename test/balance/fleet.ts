@@ -10,7 +10,7 @@ import { get, type Node, type CliProcess, spawnHeadrace, startNode } from '../cl
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
-const app = fileURLToPath(new URL('../process/postgres-app.mjs', import.meta.url))
+const notesApp = fileURLToPath(new URL('../process/postgres-app.mjs', import.meta.url))
 /** The table has no primary key, so a command that is applied twice shows up as a duplicate row. */
 const schema = 'create table if not exists note (id text not null, n bigint not null)'
 /** The maximum lifetime of a process that a test starts, in milliseconds. */
@@ -25,14 +25,16 @@ export interface GroupNode {
 
 export class Fleet {
   readonly #database: string
-  #running: CliProcess | null = null
+  readonly #app: string
+  readonly #balancers: CliProcess[] = []
 
-  private constructor(database: string) {
+  private constructor(database: string, app: string) {
+    this.#app = app
     this.#database = database
   }
 
-  static async open(): Promise<Fleet> {
-    const fleet = new Fleet(await newDatabase('postgres'))
+  static async open(app = notesApp): Promise<Fleet> {
+    const fleet = new Fleet(await newDatabase('postgres'), app)
     const participant = await postgres('notes', { url: fleet.#database, schema }).connect()
     await participant.migrate()
     await participant.close()
@@ -43,7 +45,12 @@ export class Fleet {
   async join(port?: number): Promise<GroupNode> {
     const chosen = port ?? (await freePort())
     const options = { environment: { NOTES_URL: this.#database }, timeoutMs }
-    const node = await startNode(app, join(temporaryFolder(), 'data'), ['--port', String(chosen), '--drain-delay-ms', '1000'], options)
+    const node = await startNode(
+      this.#app,
+      join(temporaryFolder(), 'data'),
+      ['--port', String(chosen), '--drain-delay-ms', '1000'],
+      options,
+    )
     afterTest(() => node.stop('SIGKILL'))
     // A node reports its address only after it starts listening, so it may appear in the node list a moment later.
     const name = await pollUntilDefined(async () => {
@@ -64,7 +71,7 @@ export class Fleet {
   }
 
   async #waitForBalancerState(name: string, state: string): Promise<void> {
-    await this.#running?.line(new RegExp(`"name":"${name}","url":"[^"]*","state":"${state}"`))
+    for (const balancer of this.#balancers) await balancer.line(new RegExp(`"name":"${name}","url":"[^"]*","state":"${state}"`))
   }
 
   /** Starts `headrace balance`, and returns the balancer's URL. */
@@ -73,7 +80,7 @@ export class Fleet {
     const running = spawnHeadrace(['balance', '--with', program, '--node', node.url, '--port', String(port), '--json'], { timeoutMs })
     afterTest(() => running.child.kill())
     await running.line(/"event":"ready"/)
-    this.#running = running
+    this.#balancers.push(running)
     return `http://127.0.0.1:${port}`
   }
 
@@ -117,7 +124,7 @@ export class Load {
 
   async #send(url: string, client: number): Promise<void> {
     for (let count = 0; !this.#stopped; count++) {
-      const id = `${client}-${count}`
+      const id = `${new URL(url).port}-${client}-${count}`
       try {
         const { statusCode, body } = await this.#agent.request({
           origin: url,

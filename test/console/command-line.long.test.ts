@@ -4,8 +4,10 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished, test } from 'vitest'
 import { freePort } from '../../src/std/net/free-port.ts'
-import { flashSale, headrace, spawnHeadrace, startNode } from '../cli/headrace.ts'
+import { flashSale, get, headrace, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { temporaryFolder } from '../support/apps.ts'
+
+const tickets = fileURLToPath(new URL('../../examples/tickets/app.ts', import.meta.url))
 
 const send = (url: string, credential: string, method = 'GET') =>
   fetch(url, { method, headers: { 'headrace-console': credential, 'sec-fetch-site': 'same-origin', connection: 'close' } })
@@ -72,6 +74,21 @@ test('headrace console says what to do without a browser, without the token, and
   expect(wrongPort).toMatchObject({ code: 1, stderr: expect.stringContaining('operations port') })
   const app = await send(`http://127.0.0.1:${port}/console/api/app`, await sessionOf(printed.stdout))
   expect(await app.json()).toMatchObject({ callersUrl: node.url })
+  const watchers = await fetch(`http://127.0.0.1:${port}/admin/watchers`, { headers: { authorization: `Bearer ${token}` } })
+  expect(await watchers.json()).toEqual({ queries: [] })
+})
+
+test('/admin/watchers counts the watchers of all edges', async () => {
+  const node = await startNode(tickets, temporaryFolder(), ['--edges', '2'])
+  onTestFinished(async () => void (await node.stop()))
+  const list = async () => (await get(`${node.url}/admin/watchers`)).body
+  const headers = { 'accept': 'text/event-stream', 'x-forwarded-user': 'ann' }
+  const streams = await Promise.all(Array.from({ length: 20 }, () => fetch(`${node.url}/queries/seat.map?event=jazz`, { headers })))
+
+  await expect.poll(list).toEqual({ queries: [{ query: 'seat.map', watchers: 20, lagMaxMs: 0 }] })
+  expect((await fetch(`${node.url}/admin/watchers`)).ok).toBe(false)
+  for (const { body } of streams) await body?.cancel()
+  await expect.poll(list).toEqual({ queries: [] })
 })
 
 test('a browser stays signed in while --watch restarts the app', async () => {

@@ -1,11 +1,11 @@
 /** Uses the console in Chromium, as an operator would, on a running app that has problems. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import axe from 'axe-core'
 import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { signInLink } from '../../src/cli/console/sign-in-link.ts'
 import { serverMissing } from '../../src/dev-servers/binaries.ts'
+import { expectAccessible } from './accessibility.ts'
 import { openTab, screens, startBrowser, type Tab } from './browser.ts'
 import { type Shop, startShop } from './shop.ts'
 
@@ -42,13 +42,6 @@ describe.skipIf(missing !== null)(`the console in Chromium${missing === null ? '
   const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
   const card = (page: Page, title: string) => page.locator('section', { has: page.getByRole('heading', { name: title }) })
   const confirm = (page: Page, label: string) => page.getByRole('dialog').getByRole('button', { name: label }).click()
-
-  async function expectAccessible(page: Page): Promise<void> {
-    await page.evaluate(axe.source)
-    const { violations } = (await page.evaluate('axe.run()')) as axe.AxeResults
-    expect(violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${page.url()}: ${id} in ${html}`))).toEqual([])
-    expect(await page.evaluate('document.documentElement.scrollWidth <= innerWidth'), `${page.url()} fits the screen`).toBe(true)
-  }
 
   test.each([
     ['light', 'wide'],
@@ -112,6 +105,19 @@ describe.skipIf(missing !== null)(`the console in Chromium${missing === null ? '
 
     await card(page, 'Hottest keys').getByRole('link', { name: 'cake' }).click()
     await expect.poll(() => page.locator('.commands tbody tr').count()).toBe(2)
+  })
+
+  test('shows the watchers of a query and their lag', async () => {
+    const { page, url, app, buy } = await openShop({ viewport: screens.narrow })
+    const watch = (sku: string) => fetch(`${url}/queries/stock.sold?sku=${sku}`, { headers: { accept: 'text/event-stream' } })
+    const streams = await Promise.all(['tea', 'tea', 'cake'].map(watch))
+    await app.submit(buy, { sku: 'tea', quantity: 1, shipping: 'standard' })
+    await page.reload()
+
+    const cells = card(page, 'Watchers on this node').getByRole('cell')
+    await expect.poll(() => cells.allTextContents()).toEqual(['stock.sold', '3', expect.stringMatching(/\d [µm]?s$/)])
+    await expectAccessible(page)
+    for (const { body } of streams) await body?.cancel()
   })
 
   test('finds an order by its pasted id, and follows it to the reason why its payment failed', async () => {

@@ -48,6 +48,7 @@ function defineShop(outage: { isOn: boolean }) {
       note: z.string().optional().describe('Printed on the delivery slip.'),
     }),
     key: ({ sku }) => sku,
+    invalidates: ({ sku }) => [sku],
     tables: { sales },
     run({ input: { sku, quantity }, tables: { sales } }) {
       if (quantity > 5) return reject('limit-reached', 'A customer may buy at most 5 units.')
@@ -71,6 +72,7 @@ function defineShop(outage: { isOn: boolean }) {
   const [report, sync] = [nightly('sales.report'), nightly('stock.sync')]
   const sold = query('stock.sold', {
     input: z.object({ sku: z.string() }),
+    key: ({ sku }) => sku,
     tables: { sales },
     load: async ({ sku }, { sales }) => ({ units: (await sales.get(sku))?.units ?? 0 }),
   })

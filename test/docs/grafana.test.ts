@@ -21,16 +21,20 @@ const { panels } = JSON.parse(readFileSync(path.join(root, 'docs/grafana.json'),
 
 test('every metric in the dashboard is exposed at /metrics, with the labels that its panel uses', async () => {
   const input = z.object({})
+  let loads = 0
   const app = defineApp({
     name: 'drawn',
     dataDir: temporaryFolder(),
-    commands: [command('some.command', { input, key: () => 'k', run: () => accept() })],
-    queries: [query('some.query', { input, key: () => 'k', load: () => 1 })],
+    commands: [command('some.command', { input, key: () => 'k', invalidates: () => ['k'], run: () => accept() })],
+    queries: [query('some.query', { input, key: () => 'k', load: () => ++loads })],
   })
   const server = await serve(app, { port: 0, logLevel: 'silent' })
   afterTest(() => server.close())
+  const stream = await fetch(`${server.url}/queries/some.query`, { headers: { accept: 'text/event-stream' } })
+  afterTest(() => stream.body?.cancel())
   expect((await post(`${server.url}/commands/some.command`, {}, { 'idempotency-key': '1' })).status).toBe(200)
   expect((await call(`${server.url}/queries/some.query`)).status).toBe(200)
+  await expect.poll(async () => (await call(`${server.url}/metrics`)).text).toContain('headrace_watch_lag_seconds_bucket')
   // Add a sample for `headrace_limit_reached_in_seconds`, because this forecast has a series only while a limit is being approached.
   const text = (await call(`${server.url}/metrics`)).text.replace(/^# TYPE (headrace_limit_reached_in_seconds) .*/m, '$1{limit="disk"} 1')
   const series = text.split('\n').filter((line) => !line.startsWith('#'))

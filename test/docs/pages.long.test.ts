@@ -26,6 +26,7 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/start/commands.md': {},
   'docs/start/tables.md': {},
   'docs/concepts/follow-ups.md': {},
+  'docs/concepts/live-queries.md': {},
   'docs/concepts/overload.md': {},
   'docs/start/databases.md': {},
   'docs/start/testing.md': { TEST_POSTGRES_URL: 'postgres' },

@@ -384,6 +384,12 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
       name: "under headrace start > a faulty perform becomes a dead letter, and harms no command and no other call: 'loop'",
     },
   ],
+  'The owner dies or freezes while clients watch a [live query](live-queries.md).': [
+    {
+      file: 'test/watch/nodes.long.test.ts',
+      name: 'on PostgreSQL > with one home, two nodes share each load, and watchers end at the truth after SIGSTOP of an owner',
+    },
+  ],
   'A backup is started on another machine.': [
     {
       file: 'test/home/restored-copies.long.test.ts',

@@ -77,6 +77,7 @@ test('headrace/client loads nothing from Node.js, so that it also works in brows
     'std/async/backoff.js',
     'std/async/heartbeat-age.js',
     'std/async/io-timeout.js',
+    'std/async/wakeup.js',
     'std/errors/thrown-values.js',
     'std/net/query-parameter-text.js',
     'std/options/option-names.js',

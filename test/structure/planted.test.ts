@@ -7,8 +7,9 @@ import { crashFaults } from '../crash/planted.ts'
 import { simulationFaults } from '../simulation/planted.ts'
 import { type Edit, editedFiles } from '../support/planted-build.ts'
 import { tableFaults } from '../tables/planted.ts'
+import { watchFaults } from '../watch/planted.ts'
 
-test.each<[string, readonly Edit[]]>([...Object.entries(crashFaults), ...Object.entries(simulationFaults)])(
+test.each<[string, readonly Edit[]]>([...Object.entries(crashFaults), ...Object.entries(simulationFaults), ...Object.entries(watchFaults)])(
   'the planted fault %j applies to the build',
   (_, edits) => {
     expect(editedFiles(edits).size).toBeGreaterThan(0)

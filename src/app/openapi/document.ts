@@ -169,6 +169,12 @@ function lineSchema(command: AnyCommand): JsonSchema {
   }
 }
 
+const queryResponse = { description: 'The query result.', content: { 'application/json': { schema: {} } } }
+const watchableResponse = {
+  description: 'The query result. With `Accept: text/event-stream`, the result is sent as an event, and again whenever it changes.',
+  content: { ...queryResponse.content, 'text/event-stream': { schema: { type: 'string' } } },
+}
+
 function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSchema {
   const schema = rebaseRefs(inputSchema(query.definition.input), `#/components/schemas/${query.name}.input`)
   return {
@@ -181,7 +187,7 @@ function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSch
       ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? resultTtlMsDefault } }),
       parameters: queryParameters(schema),
       responses: {
-        200: { description: 'The query result.', content: { 'application/json': { schema: {} } } },
+        200: query.definition.key === undefined ? queryResponse : watchableResponse,
         ...problemResponses(
           'input-invalid',
           'parameter-invalid',
@@ -193,6 +199,7 @@ function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSch
           'query-failed',
           'not-ready',
           'query-timeout',
+          ...(query.definition.key === undefined ? (['query-not-watchable'] as const) : []),
           ...codes,
         ),
       },

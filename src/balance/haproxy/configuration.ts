@@ -1,9 +1,11 @@
 /**
- * Generates the HAProxy configuration. It has one backend with a fixed number of server entries, called slots, to which
- * nodes are assigned at run time. It also has the other sections that are needed when Headrace starts HAProxy itself.
+ * Generates the HAProxy configuration. It has one backend for the watchers of live queries, and one for all other
+ * requests. Each backend has a fixed number of server entries, called slots, to which nodes are assigned at run time.
+ * The other sections are needed when Headrace starts HAProxy itself.
  */
 import { formatAddress } from '../../std/net/address.ts'
 import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
+import { openFilesLimit, quotedRetryStream, watchersMaxFor, watchersName } from '../watchers.ts'
 
 /** The maximum number of nodes in the HAProxy backend at one time. */
 const slotsMax = 64
@@ -27,13 +29,11 @@ const unusedAddress = '127.0.0.1:1'
  */
 export function configuration(settings: BalancerSettings, endpoint: Endpoint, socket: string, targets: readonly Target[]): string {
   const { name, algorithm } = settings
-  const assigned = targets.slice(0, slotsMax)
-  const firstFreeSlot = assigned.length + 1
-  const line = ({ check, weight, ...node }: Target): string =>
-    `${formatAddress(node)} weight ${weight}${check === undefined ? '' : ` addr ${check.host} port ${check.port}`}`
-  const slots = (prefix: string, suffix: string): string =>
-    assigned.map((target, index) => `  server ${prefix}${index + 1} ${line(target)}${suffix}\n`).join('') +
-    (firstFreeSlot > slotsMax ? '' : `  server-template ${prefix} ${firstFreeSlot}-${slotsMax} ${unusedAddress} disabled${suffix}\n`)
+  const shared = backendDirectives(algorithm, targets)
+  // HAProxy derives maxconn from the limit on open files, after it has reserved a socket for the health check of each slot.
+  const watchersMax = watchersMaxFor(openFilesLimit() - 2 * slotsMax)
+  const stream = 'content-type text/event-stream hdr cache-control no-store string'
+  const errors = [502, 503, 504].map((status) => `  http-error status ${status} ${stream} ${quotedRetryStream('not-ready')}\n`)
   return `global
   stats socket ${socket} mode 600 level admin
   # A second process cannot bind this port, so it cannot take half of the requests.
@@ -49,14 +49,38 @@ frontend ${name}
   timeout client 130s
   timeout http-request 30s
   timeout http-keep-alive 60s
+  use_backend ${watchersName(name)} if METH_GET { path_sub /queries/ } { req.hdr(accept) -i -m sub text/event-stream }
   default_backend ${name}
 
 backend ${name}
-  mode http
-  timeout connect 1s
-  timeout server 130s
   # Longer than the 1 s that a node waits for its own status before it responds to /readyz.
   timeout check 1500ms
+${shared}
+# The streams of live queries. They stay open, so they are counted and limited separately.
+backend ${watchersName(name)}
+  # A node that is only busy must keep its streams, because their reconnections would add to its load.
+  timeout check 5s
+  # A watcher that waits to reconnect must not keep a connection.
+  http-after-response set-header connection close
+  # Leave connections for commands. Keep this number at about two thirds of maxconn.
+  acl full be_conn gt ${watchersMax}
+  # EventSource gives up after any status but 200, so send HAProxy's own errors as streams.
+  http-request deny status 503 ${stream} ${quotedRetryStream('streams-full')} if full
+${errors.join('')}  http-after-response set-status 200 if { status 502:504 } { res.hdr(content-type) -m str text/event-stream }
+${shared}`
+}
+
+function backendDirectives(algorithm: BalancerSettings['algorithm'], targets: readonly Target[]): string {
+  const assigned = targets.slice(0, slotsMax)
+  const firstFreeSlot = assigned.length + 1
+  const line = ({ check, weight, ...node }: Target): string =>
+    `${formatAddress(node)} weight ${weight}${check === undefined ? '' : ` addr ${check.host} port ${check.port}`}`
+  const slots = (prefix: string, suffix: string): string =>
+    assigned.map((target, index) => `  server ${prefix}${index + 1} ${line(target)}${suffix}\n`).join('') +
+    (firstFreeSlot > slotsMax ? '' : `  server-template ${prefix} ${firstFreeSlot}-${slotsMax} ${unusedAddress} disabled${suffix}\n`)
+  return `  mode http
+  timeout connect 1s
+  timeout server 130s
 ${balanceDirectives(algorithm)}
   http-reuse always
   # Pass the client address to the nodes.

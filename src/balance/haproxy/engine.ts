@@ -16,12 +16,13 @@ import { makeTemporaryFolder, writeFile } from '../../std/os/private-files.ts'
 import { formatAddress } from '../../std/net/address.ts'
 import type { Balancer, Endpoint, BalancerSettings, Target } from '../contract.ts'
 import { runProgram, findProgram, BalancerProcess } from '../balancer-process.ts'
+import { watchersName } from '../watchers.ts'
 import { configuration } from './configuration.ts'
 import { RuntimeSocket, type Slot } from './runtime-socket.ts'
 
 /** Manages a HAProxy that is already running and has a backend called `name`. */
 export function adoptHaproxy(socket: string, name: string): Balancer {
-  return { setTargets: createTargetSetter(new RuntimeSocket(socket, name)), close: async () => {}, failure: new Promise(() => {}) }
+  return { setTargets: createTargetSetter(socket, name), close: async () => {}, failure: new Promise(() => {}) }
 }
 
 /** Starts HAProxy in front of the given nodes. Throws 'balancer-missing' or 'balancer-refused'. */
@@ -42,12 +43,14 @@ export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoin
         () => false,
       ),
     )
-    const setTargets = createTargetSetter(runtime)
+    const setTargets = createTargetSetter(socket, settings.name)
     await setTargets(targets)
     return {
       setTargets,
       failure: program.failure,
       close: async () => {
+        // The stream of a live query never finishes, so HAProxy must not wait for it. The call fails if HAProxy has already exited.
+        await new RuntimeSocket(socket, watchersName(settings.name)).disconnectAll().catch(() => {})
         // SIGUSR1 is a soft stop: HAProxy stops listening, and exits when its last connection closes.
         await program.stop('SIGUSR1')
         await rm(folder, { recursive: true, force: true })
@@ -66,9 +69,18 @@ export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoin
  */
 type PreviousChecks = Map<string, Slot['check']>
 
-function createTargetSetter(runtime: RuntimeSocket): Balancer['setTargets'] {
+function createTargetSetter(socket: string, name: string): Balancer['setTargets'] {
+  const [requests, watchers] = [new RuntimeSocket(socket, name), new RuntimeSocket(socket, watchersName(name))]
   const previousChecks: PreviousChecks = new Map()
-  return (targets) => applyTargets(runtime, targets, previousChecks)
+  const previousWatcherChecks: PreviousChecks = new Map()
+  return async (targets) => {
+    try {
+      await applyTargets(requests, targets, previousChecks)
+    } finally {
+      // Too few slots in one backend must not leave the other backend out of date. The watchers' backend is optional.
+      if (await watchers.hasBackend()) await applyTargets(watchers, targets, previousWatcherChecks)
+    }
+  }
 }
 
 async function applyTargets(runtime: RuntimeSocket, targets: readonly Target[], previousChecks: PreviousChecks): Promise<void> {

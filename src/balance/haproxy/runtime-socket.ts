@@ -40,6 +40,10 @@ export class RuntimeSocket {
     this.#backend = backend
   }
 
+  async hasBackend(): Promise<boolean> {
+    return (await this.#send('show backend')).split('\n').includes(this.#backend)
+  }
+
   /**
    * Returns the current state of all server entries (slots) in the HAProxy backend, without the backup servers. Throws
    * 'balancer-refused' if the backend does not exist.
@@ -86,6 +90,14 @@ export class RuntimeSocket {
         `The HAProxy socket ${this.#path} is not allowed to change servers. Set its level to admin: stats socket ${this.#path} level admin`,
       )
     }
+  }
+
+  /** Disables all servers of the backend, and closes their connections. */
+  async disconnectAll(): Promise<void> {
+    const names = (await this.listSlots()).map(({ name }) => name)
+    await this.setServers(names.map((name) => `${name} state maint`))
+    const withBackups = names.flatMap((name) => [name, backupPrefix + name.slice(1)])
+    await this.#send(withBackups.map((name) => `shutdown sessions server ${this.#backend}/${name}`).join('; '))
   }
 
   #send(line: string): Promise<string> {

@@ -1,9 +1,15 @@
 /**
- * Generates the nginx configuration. The upstream is in a separate file, which is rewritten when the nodes change. The
+ * Generates the nginx configuration. The upstreams are in a separate file, which is rewritten when the nodes change. The
  * rest of the configuration is needed when Headrace starts nginx itself.
  */
 import { formatAddress } from '../../std/net/address.ts'
 import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
+import { openFilesLimit, quotedRetryStream, watchersMaxFor, watchersName } from '../watchers.ts'
+
+/** Each worker allocates about 400 bytes per possible connection when it starts. */
+const workerConnectionsMax = 32_768
+
+const workerConnections = (): number => Math.min(openFilesLimit(), workerConnectionsMax)
 
 /** Returns the contents of the upstream file, which nginx includes in its `http { … }` section. */
 export function upstream({ name, algorithm }: BalancerSettings, targets: readonly Target[]): string {
@@ -15,12 +21,13 @@ export function upstream({ name, algorithm }: BalancerSettings, targets: readonl
       : `map $http_${header.toLowerCase().replaceAll('-', '_')} $${name}_key {\n  default $http_${header.toLowerCase().replaceAll('-', '_')};\n  "" $request_id;\n}\n\n`
   const method = header === null ? (algorithm === 'least-connections' ? '  least_conn;\n' : '') : `  hash $${name}_key consistent;\n`
   const servers = targets.map((target) => `  server ${formatAddress(target)} weight=${target.weight} max_fails=1 fail_timeout=1s;\n`)
-  return `# Written by headrace balance, which rewrites this file when the nodes change.
-${key}upstream ${name} {
-  zone ${name} 256k;
+  const block = (upstreamName: string): string => `upstream ${upstreamName} {
+  zone ${upstreamName} 256k;
 ${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive 64;
 }
 `
+  return `# Written by headrace balance, which rewrites this file when the nodes change.
+${key}${block(name)}${block(watchersName(name))}`
 }
 
 /**
@@ -30,7 +37,7 @@ ${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive 64;
 export const reloadMarkerPath = (include: string): string => `${include}.loading`
 
 /**
- * Returns the `server` block of the nginx configuration.
+ * Returns the `server` block of the nginx configuration, and the zone in which it counts watchers.
  *
  * A resent command is applied only once, because all nodes that share a home know its id. nginx may therefore retry an
  * unanswered request on another node, even if the request was already sent.
@@ -46,15 +53,16 @@ export function server(settings: BalancerSettings, endpoint: Endpoint, include: 
       ? ''
       : `    # Shortly before a reload, close each connection after its response, so that the reload does not close it unexpectedly.
     open_file_cache off;
+    error_page 418 = @last;
     if (-f ${reloadMarkerPath(include)}) { return 418; }
 `
-  const closingLocation = `  error_page 418 = @last;
-  location @last {
+  const closingLocation = `  location @last {
     keepalive_timeout 0;
     proxy_pass http://${name};
   }
 `
-  return `server {
+  return `limit_conn_zone $pid zone=${watchersName(name)}-count:256k;
+server {
   listen ${formatAddress(endpoint)};
   client_max_body_size 0;
   # Accept headers as large as the nodes accept, and with any name.
@@ -77,10 +85,39 @@ export function server(settings: BalancerSettings, endpoint: Endpoint, include: 
   # Retry on another node if there is no response. A command id is applied only once, whichever node receives it.
   proxy_next_upstream error timeout non_idempotent;
   location / {
+    recursive_error_pages on;
+    error_page 419 = @watchers;
+    set $headrace_request "$request_method $uri $http_accept";
+    if ($headrace_request ~* "^GET (?>[^ ]*/queries/).*text/event-stream") { return 419; }
 ${reloadCheck}    proxy_pass http://${name};
   }
-${include === null ? '' : closingLocation}}
+${include === null ? '' : closingLocation}${watcherLocations(name)}}
 `
+}
+
+function watcherLocations(name: string): string {
+  const refusals = (['streams-full', 'not-ready'] as const).map(
+    (code) => `  location @${code} {
+    keepalive_timeout 0;
+    types {}
+    default_type text/event-stream;
+    expires -1;
+    return 200 ${quotedRetryStream(code)};
+  }
+`,
+  )
+  return `  # The streams of live queries. They stay open, so they are counted and limited separately.
+  location @watchers {
+    keepalive_timeout 0;
+    # Leave connections for commands in each worker. Keep this number at a third of worker_connections.
+    limit_conn ${watchersName(name)}-count ${watchersMaxFor(workerConnections())};
+    limit_conn_status 429;
+    # EventSource gives up after any status but 200, so send nginx's own errors as streams.
+    error_page 429 = @streams-full;
+    error_page 502 504 = @not-ready;
+    proxy_pass http://${watchersName(name)};
+  }
+${refusals.join('')}`
 }
 
 /** Returns a complete nginx configuration file. All files that nginx writes are placed in `folder`. */
@@ -92,7 +129,7 @@ worker_shutdown_timeout 130s;
 pid ${folder}/nginx.pid;
 error_log stderr warn;
 events {
-  worker_connections 8192;
+  worker_connections ${workerConnections()};
 }
 http {
   access_log off;

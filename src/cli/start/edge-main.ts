@@ -21,6 +21,7 @@ export interface EdgeLaunchConfig {
 const sharedLimits = {
   bulkRequestsMax: edgeTable.bulkRequestsMax,
   eventStreamsMax: edgeTable.eventStreamsMax,
+  watchersMax: edgeTable.watchersMax,
   connectionsMax: serverTable.connectionsMax,
 }
 

@@ -1,9 +1,8 @@
 /** The HTTP server of `headrace start`. It runs in the main process or, if the node has several edges, in each edge process. */
 import type { FastifyBaseLogger } from 'fastify'
-import { adminRoutes } from '../../edge/routes/admin.ts'
 import type { ServedApp } from '../../edge/contract.ts'
 import { edgeTable, serverTable } from '../../edge/options.ts'
-import { type RunningServer, type ServeOptions, serve, serveWithFastPath } from '../../edge/server/serve.ts'
+import { type RunningServer, type ServeOptions, serveWith } from '../../edge/server/serve.ts'
 import { pickLimits } from '../shell/flags.ts'
 import type { ServerFlags } from './server-flags.ts'
 
@@ -13,7 +12,7 @@ export function serveEdge(served: ServedApp, flags: ServerFlags, logger: Fastify
   const { host, port, adminToken: token, operationsPort, operationsHost } = flags
   const operationsOptions: ServeOptions =
     operationsPort === undefined
-      ? { register: (fastify, link) => void fastify.register(adminRoutes, { link, token, prefix: '/admin' }), console: { token } }
+      ? { console: { token } }
       : {
           operations: {
             port: operationsPort,
@@ -32,6 +31,6 @@ export function serveEdge(served: ServedApp, flags: ServerFlags, logger: Fastify
   }
   // HEADRACE_NO_SHORT_WAY is the deprecated name of this variable.
   const noFastPath = process.env['HEADRACE_NO_FAST_PATH'] || process.env['HEADRACE_NO_SHORT_WAY']
-  const useFastPath = flags.fastPath !== false && /^(?:0|false|no|off|)$/i.test(noFastPath?.trim() ?? '')
-  return useFastPath ? serveWithFastPath(served, options) : serve(served, options)
+  const hasFastPath = flags.fastPath !== false && /^(?:0|false|no|off|)$/i.test(noFastPath?.trim() ?? '')
+  return serveWith(served, options, { hasFastPath, admin: operationsPort === undefined ? { token } : undefined })
 }

@@ -20,8 +20,8 @@ const anonymous: Sender = Object.freeze({ tenant: 'default', caller: '' })
 
 interface CacheEntry {
   sender: Sender | Promise<Sender>
-  /** The time at which the entry expires, on the monotonic clock. */
-  expiresAt: number
+  /** The time at which the lookup began, on the monotonic clock. */
+  readonly loadedAt: number
 }
 
 export class IdentityCache {
@@ -38,23 +38,23 @@ export class IdentityCache {
 
   /**
    * Returns the sender of a request. Returns a promise only if the app has to be called. Throws 'not-ready'. Rejects
-   * with 'caller-unknown', 'caller-refused', 'identify-failed' or 'overloaded'.
+   * with 'caller-unknown', 'caller-refused', 'identify-failed' or 'overloaded'. `ageMsMax` limits the age of a cached identity.
    */
-  identify(request: Request): Sender | Promise<Sender> {
+  identify(request: Request, ageMsMax = Number.POSITIVE_INFINITY): Sender | Promise<Sender> {
     const rule = this.#link.identity
     if (rule === null) return anonymous
     const { headers } = request.raw
     if (!this.#isOutOfProcess) return this.#link.identify(pickHeaders(headers, rule), request)
     const key = digestOf(JSON.stringify(rule.headers.map((name) => headers[name])))
     const known = this.#entries.get(key)
-    if (known !== undefined && performance.now() < known.expiresAt) return known.sender
+    if (known !== undefined && performance.now() - known.loadedAt < Math.min(rule.keepMs, ageMsMax)) return known.sender
     return this.#load(key, headers, rule)
   }
 
   /** Requests an identity from the app and caches the promise, so that concurrent requests with the same headers share one lookup. */
   #load(key: string, headers: IncomingHttpHeaders, rule: IdentityRule): Promise<Sender> {
     const sender = this.#link.identify(pickHeaders(headers, rule))
-    const entry: CacheEntry = { sender, expiresAt: performance.now() + rule.keepMs }
+    const entry: CacheEntry = { sender, loadedAt: performance.now() }
     this.#entries.delete(key)
     this.#entries.set(key, entry)
     const [oldest = key] = this.#entries.keys()

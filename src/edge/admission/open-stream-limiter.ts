@@ -1,5 +1,5 @@
 /**
- * Limits the number of open streams of one kind, either bulk requests or event streams. Tenants share the slots in the
+ * Limits the number of open streams of one kind, such as bulk requests or live queries. Tenants share the slots in the
  * same way as the capacity of a batch (see `owner/admission/load-shedder.ts`). A tenant may use all slots that no other
  * tenant needs, and a tenant with less than its fair share is never refused.
  *
@@ -21,13 +21,15 @@ export interface Stream {
 
 export class StreamSlots {
   readonly #max: number
+  readonly #fullMessage: string | undefined
   /** The open bulk requests or event streams of each tenant, oldest first. */
   readonly #byTenant = new Map<string, Stream[]>()
   readonly #tenants = new Map<Stream, string>()
   readonly #draining = new Set<Stream>()
 
-  constructor(max: number) {
+  constructor(max: number, fullMessage?: string) {
     this.#max = max
+    this.#fullMessage = fullMessage
   }
 
   /** The number of open streams, including evicted streams that have not ended yet. */
@@ -68,7 +70,7 @@ export class StreamSlots {
     let largest: readonly Stream[] = []
     for (const streams of this.#byTenant.values()) if (streams.length > largest.length) largest = streams
     const newest = largest.at(-1)
-    if (newest === undefined || largest.length < heldCount + 2) throw new HeadraceError('streams-full')
+    if (newest === undefined || largest.length < heldCount + 2) throw new HeadraceError('streams-full', this.#fullMessage)
     this.release(newest)
     this.#draining.add(newest)
     newest.drain(

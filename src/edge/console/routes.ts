@@ -97,5 +97,5 @@ function addDataRoutes(fastify: FastifyInstance, access: ConsoleAccess, { edge, 
     reply.header('content-type', jsonMediaType).send(await edge.link.operations.openapi('')),
   )
   fastify.register(callRoute, { edge, callers })
-  addAdminRoutes(fastify, { link: edge.link, callers: callers.server })
+  addAdminRoutes(fastify, { link: edge.link, edge, callers: callers.server })
 }

@@ -85,6 +85,11 @@ export class FastPathConnection {
     return this.socket.writable && this.socket.write(text)
   }
 
+  /** Leaves the socket to a response that lasts until the connection closes, and that has its own timeouts. */
+  release(): Socket {
+    return this.socket.setTimeout(0)
+  }
+
   /** Called after the whole response has been written. */
   endResponse(closes: boolean): void {
     if (closes) {

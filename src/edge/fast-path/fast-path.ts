@@ -13,6 +13,8 @@ import { hasSubscribers } from 'node:diagnostics_channel'
 import { EventEmitter } from 'node:events'
 import type { Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import { detach } from '../../std/async/detach.ts'
+import { wantsEvents } from '../routes/event-stream-format.ts'
 import { postCommand } from '../routes/commands.ts'
 import { authenticate } from '../admission/authenticate.ts'
 import type { Edge } from '../edge.ts'
@@ -93,6 +95,7 @@ export class FastPath implements ConnectionHandler {
     }
     const reply = new FastPathReply(request, connection, this.#keepAliveHeaders)
     edge.requests += 1
+    if (wantsEvents(request)) return detach(edge.watchStreams.open(request, reply, connection.socket))
     if (kind === 'query') {
       const send = (result: string | Error): unknown => reply.send(result)
       this.#query(request, reply).then(send, send)

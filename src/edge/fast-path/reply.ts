@@ -3,6 +3,7 @@
  * Fastify and Node would, joined into one string.
  */
 import { STATUS_CODES } from 'node:http'
+import type { Socket } from 'node:net'
 import { Readable } from 'node:stream'
 import type { Reply, Request } from '../routes/request-reply-types.ts'
 import { handleAllErrors } from '../routes/routes.ts'
@@ -42,6 +43,15 @@ export class FastPathReply implements Reply {
     } else if (payload instanceof Readable) this.#stream(payload)
     else handleAllErrors(payload, this.request, this)
     return this
+  }
+
+  startChunked(): Socket {
+    const { socket } = this.#connection
+    // The head and the first chunks share one system call.
+    socket.cork()
+    process.nextTick(() => socket.uncork())
+    this.#connection.write(`${this.#head()}Transfer-Encoding: chunked\r\n\r\n`)
+    return this.#connection.release()
   }
 
   #head(): string {

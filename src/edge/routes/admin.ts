@@ -1,7 +1,7 @@
 /**
  * Routes for the operators of a node: status, commands, dead letters, follow-ups, blocked keys and nodes.
  *
- *   await fastify.register(adminRoutes, { link, prefix: '/admin' })
+ *   await fastify.register(adminRoutes, { link, edge, prefix: '/admin' })
  *
  *   GET  /admin/status
  *   GET  /admin/doctor                              current problems, causes first; 200 even if there are problems
@@ -24,6 +24,7 @@
  *   POST /admin/nodes/:name/drain
  *   POST /admin/nodes/:name/resume
  *   GET  /admin/partitions                          the owner and the load of each partition
+ *   GET  /admin/watchers                            the watchers of each query on this node, and their lag
  *
  * `admin/access-control.ts` decides which requests may use these routes.
  */
@@ -36,6 +37,8 @@ import { diagnose } from '../../link/app-health-diagnostics.ts'
 import { inspectDeadLetters } from '../../link/dead-letters/inspect.ts'
 import { forward } from '../../link/forward.ts'
 import { inspectNodes } from '../../link/nodes/inspect.ts'
+import type { Edge } from '../edge.ts'
+import { listWatchers } from '../watch/inspect.ts'
 import { pageOf, parseWholeNumber, type QueryParameters } from './admin-parameters.ts'
 import { attentionRoutes } from './attention-routes.ts'
 import { followUpRoutes } from './follow-up-routes.ts'
@@ -45,6 +48,8 @@ import { redriveRoute } from './redrive-route.ts'
 
 export interface AdminOptions extends GuardOptions {
   readonly link: Link
+  /** The edge of this process, which may be created after these routes. Without an edge, there is no route for watchers. */
+  readonly edge?: Edge | Promise<Edge>
   /**
    * The prefix of the app's routes, if they are registered in the user's own server. A load balancer uses the prefix to
    * determine which nodes serve the same routes.
@@ -65,7 +70,7 @@ export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, opt
 }
 
 /** Adds the admin routes to an encapsulated Fastify instance. The caller must have protected the instance. */
-export function addAdminRoutes(fastify: FastifyInstance, { link, pluginPrefix, callers = fastify.server }: AdminOptions): void {
+export function addAdminRoutes(fastify: FastifyInstance, { link, edge, pluginPrefix, callers = fastify.server }: AdminOptions): void {
   fastify.setErrorHandler((error, _request, reply) =>
     sendProblem(reply, reportProblem(asHeadraceError(error), fastify.log, 'an admin request failed')),
   )
@@ -104,6 +109,10 @@ export function addAdminRoutes(fastify: FastifyInstance, { link, pluginPrefix, c
   fastify.get('/partitions', () => nodes.listPartitions())
   for (const action of ['drain', 'resume'] as const)
     fastify.post<{ Params: { name: string } }>(`/nodes/:name/${action}`, ({ params }) => nodes.act(action, params.name))
+
+  if (edge === undefined) return
+  const watchers = singleFlight(async () => ({ queries: await listWatchers(await edge) }))
+  fastify.get('/watchers', () => watchers())
 }
 
 type WithQuery = { Querystring: QueryParameters }

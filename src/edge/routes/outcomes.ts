@@ -6,7 +6,8 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { type QueryParameters, textOf } from './admin-parameters.ts'
 import { prepareOutcomeReply, preparePendingReply } from './responses.ts'
 import type { Edge } from '../edge.ts'
-import { lastEventWasOutcome, openOutcomeStream, retryEventBody, wantsEvents } from './server-sent-events.ts'
+import { lastEventWasOutcome, openOutcomeStream, retryEventBody } from './server-sent-events.ts'
+import { wantsEvents } from './event-stream-format.ts'
 import { checkId } from './headers.ts'
 import { asHeadraceError, reportProblem } from './problem-document.ts'
 
@@ -28,7 +29,7 @@ export function getOutcome(edge: Edge) {
     const id = checkId(request.params['*'])
     const routingValue = textOf(request.query, 'routingValue')
     reply.header('cache-control', 'no-store').header('vary', 'accept')
-    const asEvents = request.method === 'GET' && wantsEvents(headers.accept)
+    const asEvents = wantsEvents(request)
     try {
       const { tenant } = await edge.identities.identify(request)
       refuseNamedTenant(headers['headrace-tenant'], edge.link)

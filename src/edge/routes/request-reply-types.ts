@@ -3,6 +3,7 @@
  * (`edge/fast-path/fast-path.ts`) implement these interfaces, so the same route code serves both.
  */
 import type { IncomingHttpHeaders, ServerResponse } from 'node:http'
+import type { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
 import type { FastifyBaseLogger } from 'fastify'
 
@@ -35,4 +36,13 @@ export interface Reply {
   header(name: string, value: string): Reply
   /** Sends the response. An `Error` payload is handled as if the route had thrown it. */
   send(payload: string | Readable | Error): Reply
+  /** Only on the fast path: sends the head of a chunked response. The caller writes the chunks to the socket, and closes it. */
+  startChunked?(): Socket
+}
+
+/** The socket or the response object that carries a long response. */
+export interface Connection {
+  on(event: 'close', listener: () => void): unknown
+  off(event: 'close', listener: () => void): unknown
+  destroy(): unknown
 }

@@ -3,13 +3,16 @@
  * a method that a path does not support.
  */
 import type { Socket } from 'node:net'
-import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods, RouteHandlerMethod } from 'fastify'
+import type { FastifyInstance, FastifyReply, FastifyRequest, HTTPMethods, RouteHandlerMethod, RouteShorthandOptions } from 'fastify'
 import { withoutHealth } from '../../app/openapi/document.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import { jsonMediaType } from './responses.ts'
 import { postCommand } from './commands.ts'
 import { addAuthenticatedPost } from '../admission/authenticate.ts'
+import { takeOverResponse } from '../watch/event-output.ts'
+import { watchQuery } from '../watch/route.ts'
+import { wantsEvents } from './event-stream-format.ts'
 import { Edge } from '../edge.ts'
 import type { Reply, Request } from './request-reply-types.ts'
 import { getLivez, getMetrics, getReadyz } from './health.ts'
@@ -49,7 +52,9 @@ export function registerRoutes(
   addAuthenticatedPost(fastify, '/commands/:name', edge, postCommand)
   refuseOtherMethods(fastify, '/commands/:name', ['POST'])
   addGetRoute(fastify, '/outcomes/:command/*', withRequestCount(edge, getOutcome(edge)))
-  addGetRoute(fastify, '/queries/:name', withRequestCount(edge, getQuery(edge)))
+  const [runQuery, watch] = [withRequestCount(edge, getQuery(edge)), watchQuery(edge, fastify.server)]
+  const runOrWatch = (request: never, reply: FastifyReply) => (wantsEvents(request) ? watch : runQuery)(request, reply)
+  addGetRoute(fastify, '/queries/:name', runOrWatch, { onSend: takeOverResponse })
   if (callersOnly) return edge
   registerOperatorRoutes(fastify, edge, 'beside callers')
   if (index) addGetRoute(fastify, '/', getIndex(edge))
@@ -70,8 +75,8 @@ export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, mod
   addGetRoute(fastify, '/openapi.json', getOpenApi(edge, mode))
 }
 
-function addGetRoute(fastify: FastifyInstance, url: string, handler: unknown): void {
-  fastify.get(url, { exposeHeadRoute: true }, handler as RouteHandlerMethod)
+function addGetRoute(fastify: FastifyInstance, url: string, handler: unknown, options: RouteShorthandOptions = {}): void {
+  fastify.get(url, { ...options, exposeHeadRoute: true }, handler as RouteHandlerMethod)
   refuseOtherMethods(fastify, url, ['GET', 'HEAD'])
 }
 

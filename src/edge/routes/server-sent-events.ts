@@ -16,6 +16,7 @@ import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { singleValue } from '../../std/net/repeated-header.ts'
 import type { CommandAddress, OutcomeState } from '../../link/contract.ts'
+import { problemEvent, streamHeaders } from './event-stream-format.ts'
 import { pendingDocument } from './responses.ts'
 import type { Edge } from '../edge.ts'
 import { asHeadraceError, closeWhenStopping, type Problem, reportProblem } from './problem-document.ts'
@@ -23,16 +24,6 @@ import { asHeadraceError, closeWhenStopping, type Problem, reportProblem } from 
 const outcomeEventId = 'outcome'
 /** How long a browser waits before it reconnects to an event stream that has ended. */
 const retrySeconds = 1
-
-const streamHeaders = {
-  'content-type': 'text/event-stream; charset=utf-8',
-  'cache-control': 'no-cache, no-transform',
-  'x-accel-buffering': 'no',
-}
-
-export function wantsEvents(accept: string | undefined): boolean {
-  return accept?.toLowerCase().includes('text/event-stream') ?? false
-}
 
 export function lastEventWasOutcome(header: string | readonly string[] | undefined): boolean {
   return header !== undefined && singleValue(header) === outcomeEventId
@@ -55,7 +46,7 @@ export function openOutcomeStream(edge: Edge, reply: FastifyReply, address: Comm
  */
 export function retryEventBody(reply: FastifyReply, problem: Problem): string {
   closeWhenStopping(reply.headers(streamHeaders), problem)
-  return `retry: ${(problem.retryAfter ?? retrySeconds) * 1_000}\nevent: problem\ndata: ${JSON.stringify(problem)}\n\n`
+  return problemEvent(problem, (problem.retryAfter ?? retrySeconds) * 1_000)
 }
 
 class OutcomeEventStream extends Readable {

@@ -75,7 +75,7 @@ export async function openOperatorPort(
   server.setErrorHandler(handleAllErrors)
   refuseUnknownRoutes(server)
   registerOperatorRoutes(server, edge, exclusive ? 'only apart' : 'apart too')
-  server.register(adminRoutes, { ...admin, callers: callers.server, link: edge.link, token, prefix: '/admin' })
+  server.register(adminRoutes, { ...admin, callers: callers.server, link: edge.link, edge, token, prefix: '/admin' })
   if (hasConsole) server.register(consoleRoutes, { edge, callers, token })
   try {
     await server.ready()

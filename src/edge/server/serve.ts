@@ -13,6 +13,7 @@
  */
 import type { Socket } from 'node:net'
 import { fastify as createFastify, type FastifyBaseLogger, type FastifyInstance } from 'fastify'
+import type { GuardOptions } from '../../admin/access-control.ts'
 import type { App } from '../../app/contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -32,6 +33,7 @@ import { withoutSchemas } from './schemaless-fastify-options.ts'
 import { checkOperationsOptions, type OperationsOptions, type OperatorPort, openOperatorPort } from './operator-port.ts'
 import { type ResolvedServerOptions, resolveServerOptions, type ServerOptions } from '../options.ts'
 import { withoutRequestLog } from './request-log.ts'
+import { adminRoutes } from '../routes/admin.ts'
 import { handleAllErrors, refuseUnknownRoutes, registerRoutes } from '../routes/routes.ts'
 import type { ServedApp } from '../contract.ts'
 import { type Servable, toServedApp } from './app-adapter.ts'
@@ -148,7 +150,7 @@ function build(
  * Throws 'app-invalid' if the app has failed or was stopped.
  */
 export function serve(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
-  return open(app, options, false)
+  return serveWith(app, options, { hasFastPath: false })
 }
 
 /**
@@ -156,13 +158,26 @@ export function serve(app: Servable, options: ServeOptions = {}): Promise<Runnin
  * them. `register` may add only Headrace's own routes, and no route may have a JSON Schema.
  */
 export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
-  return open(app, options, true)
+  return serveWith(app, options, { hasFastPath: true })
 }
 
-async function open(app: Servable, { operations, ...serverOptions }: ServeOptions, hasFastPath: boolean): Promise<RunningServer> {
+interface InternalOptions {
+  /** See `serveWithFastPath`. */
+  readonly hasFastPath: boolean
+  /** Serves /admin on the clients' port. */
+  readonly admin?: GuardOptions | undefined
+}
+
+/** Like `serve`, with the options that only `headrace start` sets. */
+export async function serveWith(
+  app: Servable,
+  { operations, ...serverOptions }: ServeOptions,
+  { hasFastPath, admin }: InternalOptions,
+): Promise<RunningServer> {
   if (operations !== undefined) checkOperationsOptions(operations)
   const built = build(app, serverOptions, operations, !hasFastPath)
   const { fastify, served, options } = built
+  if (admin !== undefined) fastify.register(adminRoutes, { ...admin, link: served.link, edge: built.edge, prefix: '/admin' })
   let operatorPort: OperatorPort | undefined
   try {
     await fastify.ready()

@@ -10,15 +10,17 @@ import type { Limits } from '../../app/options.ts'
 import { validateCaller, validateInput } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { type Cache, createCache } from '../../cache/cache.ts'
+import { checkKey } from '../../cache/options.ts'
 import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { nearestWord } from '../../std/text/nearest-word.ts'
+import type { QuerySource } from '../../watch/contract.ts'
 import { abortable } from '../abortable-wait.ts'
 import { RecentQueries } from './recent-queries.ts'
 
-export class Queries {
+export class Queries implements QuerySource {
   readonly recent = new RecentQueries(performance.now())
   readonly #app: string
   readonly #queries: ReadonlyMap<string, AnyQuery>
@@ -28,7 +30,10 @@ export class Queries {
   readonly #waitUntilFresh: () => Promise<void> | null
   /** The keys whose results are not cached at the moment. Null stands for all keys. */
   readonly #bypassed = new Set<{ readonly keys: ReadonlySet<string> | null }>()
+  readonly #listeners = new Set<(keys: Iterable<string> | null) => void>()
   #running = 0
+  /** The number of asynchronous validations in flight. Those of watchers do not count as running queries. */
+  #validating = 0
   readonly #lifetime = new Lifetime()
 
   /**
@@ -61,13 +66,56 @@ export class Queries {
   /** Throws 'query-unknown', 'caller-unknown', 'caller-refused', 'input-invalid', 'overloaded', 'query-timeout', 'query-failed', 'wait-aborted'. */
   async run(message: QueryMessage, signal: AbortSignal | undefined): Promise<string> {
     const query = this.#requireQuery(message.query)
-    if (this.#running >= this.#limits.queriesMax)
+    if (this.#running >= this.#limits.queriesMax) throw this.#overloadedError()
+    return abortable(
+      this.#runCounted(query, () => this.#resolve(query, message)),
+      signal,
+    )
+  }
+
+  async keyOf(message: QueryMessage): Promise<string> {
+    if (this.#validating >= this.#limits.queriesMax) throw this.#overloadedError()
+    return this.#keyOf(this.#requireQuery(message.query), message)
+  }
+
+  async #keyOf(query: AnyQuery, message: QueryMessage): Promise<string> {
+    const { definition, name } = query
+    if (definition.key === undefined)
       throw new HeadraceError(
-        'overloaded',
-        `${this.#running} queries are running; queriesMax is ${this.#limits.queriesMax}. Send the query again after the pause.`,
-        { retryAfterMs: 1_000 },
+        'query-not-watchable',
+        `Query '${name}' has no key, so Headrace cannot know when its result changes. Add key: (input) => '…' to the query, and list that key in invalidates of the commands that change the result.`,
       )
-    return abortable(this.#runCounted(query, message), signal)
+    const timeoutMs = this.#timeoutOf(query)
+    // Validate the caller here, because the result under a key is served to every caller that passes validation.
+    // Await the validation only if it returns a promise. The supervising process can detect a hanging validation only during the
+    // synchronous part of this call, which an `await` would end.
+    const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
+    const caller = (validatedCaller instanceof Promise ? await this.#countValidation(validatedCaller) : validatedCaller) as never
+    const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
+    const input: unknown = checked instanceof Promise ? await this.#countValidation(checked) : checked
+    const key = definition.key(input, { tenant: message.tenant, caller })
+    checkKey('key', key)
+    return key
+  }
+
+  load(message: QueryMessage): Promise<string> {
+    const query = this.#requireQuery(message.query)
+    return this.#runCounted(query, () => this.#loader.load(message, this.#timeoutOf(query)))
+  }
+
+  waitUntilFresh(what = 'check for changed results', timeoutMs = this.#limits.queryTimeoutMs): Promise<void> | null {
+    const freshness = this.#waitUntilFresh()
+    return freshness === null ? null : withUserCodeTimeout(what, timeoutMs, () => freshness, 'query-timeout')
+  }
+
+  isBypassed(key: string): boolean {
+    for (const { keys } of this.#bypassed) if (keys?.has(key) !== false) return true
+    return false
+  }
+
+  onInvalidate(listener: (keys: Iterable<string> | null) => void): () => void {
+    this.#listeners.add(listener)
+    return () => this.#listeners.delete(listener)
   }
 
   /**
@@ -80,6 +128,7 @@ export class Queries {
     // The batch number cannot serve as the version of a cache invalidation. A batch may invalidate its keys twice, and a batch
     // number may be reused after a failover of home.
     const version = ++this.#invalidations
+    for (const listener of this.#listeners) listener(keys)
     await this.#cache.change([...keys].map((name) => ({ kind: 'key', name, version })))
   }
 
@@ -95,6 +144,7 @@ export class Queries {
 
   /** Drops all cached results. Use this when it is unknown which results are stale. */
   clear(): Promise<void> {
+    for (const listener of this.#listeners) listener(null)
     return this.#cache.clear()
   }
 
@@ -103,12 +153,12 @@ export class Queries {
   }
 
   /** Runs a query and counts it as running until it finishes, even if its caller has stopped waiting. */
-  async #runCounted(query: AnyQuery, message: QueryMessage): Promise<string> {
+  async #runCounted(query: AnyQuery, run: () => Promise<string>): Promise<string> {
     const startedAt = performance.now()
     this.#running += 1
     let ok = false
     try {
-      const result = await this.#resolve(query, message)
+      const result = await run()
       ok = true
       return result
     } finally {
@@ -119,20 +169,14 @@ export class Queries {
     }
   }
 
-  async #resolve({ definition, name }: AnyQuery, message: QueryMessage): Promise<string> {
-    const timeoutMs = definition.timeoutMs ?? this.#limits.queryTimeoutMs
+  async #resolve(query: AnyQuery, message: QueryMessage): Promise<string> {
+    const { definition, name } = query
+    const timeoutMs = this.#timeoutOf(query)
     if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
-    // Validate the caller before reading the cache, because a cached result is served to every caller that passes validation.
-    // Await the validation only if it returns a promise. The supervising process can detect a hanging validation only during the
-    // synchronous part of this call, which an `await` would end.
-    const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
-    const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
-    const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
-    const input: unknown = checked instanceof Promise ? await checked : checked
-    const key = definition.key(input, { tenant: message.tenant, caller })
-    const freshness = this.#waitUntilFresh()
-    if (freshness !== null) await withUserCodeTimeout(`query '${name}'`, timeoutMs, () => freshness, 'query-timeout')
-    for (const { keys } of this.#bypassed) if (keys?.has(key) !== false) return this.#loader.load(message, timeoutMs)
+    const key = await this.#keyOf(query, message)
+    const freshness = this.waitUntilFresh(`query '${name}'`, timeoutMs)
+    if (freshness !== null) await freshness
+    if (this.isBypassed(key)) return this.#loader.load(message, timeoutMs)
     const result = await this.#cache.get(key, () => this.#loader.load(message, timeoutMs), {
       hardTimeoutMs: timeoutMs,
       loadTimeoutMs: timeoutMs,
@@ -141,11 +185,29 @@ export class Queries {
     return result as string
   }
 
+  #countValidation(validation: Promise<unknown>): Promise<unknown> {
+    this.#validating += 1
+    return validation.finally(() => (this.#validating -= 1))
+  }
+
+  #overloadedError(): HeadraceError {
+    const message = `${Math.max(this.#running, this.#validating)} queries are running; queriesMax is ${this.#limits.queriesMax}. Send the query again after the pause.`
+    return new HeadraceError('overloaded', message, { retryAfterMs: 1_000 })
+  }
+
+  #timeoutOf({ definition }: AnyQuery): number {
+    return definition.timeoutMs ?? this.#limits.queryTimeoutMs
+  }
+
   #requireQuery(name: string): AnyQuery {
     const query = this.#queries.get(name)
-    if (query !== undefined) return query
+    if (query === undefined) throw this.unknownQueryError(name)
+    return query
+  }
+
+  unknownQueryError(name: string): HeadraceError {
     const suggestion = nearestWord(name, [...this.#queries.keys()])
-    throw new HeadraceError(
+    return new HeadraceError(
       'query-unknown',
       `There is no query ${JSON.stringify(name.slice(0, 80))}${suggestion === null ? '' : `; did you mean '${suggestion}'?`}`,
     )

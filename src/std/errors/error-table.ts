@@ -67,6 +67,13 @@ export const errorTable = Object.freeze({
   ),
   'command-unknown': entry(404, false, 'There is no such command', 'See /openapi.json for the commands of this app.'),
   'query-unknown': entry(404, false, 'There is no such query', 'See /openapi.json for the queries of this app.'),
+  'query-not-watchable': entry(
+    400,
+    false,
+    'The query cannot be watched',
+    'Give the query a key, and list that key in invalidates of the commands that change its result.',
+  ),
+  'watch-outdated': entry(409, true, "The key of the live query, or the caller's access, may have changed", 'Open the stream again.'),
   'route-unknown': entry(404, false, 'There is no such route', 'See /openapi.json for the routes of this app.'),
   'method-not-allowed': entry(405, false, 'The method is not allowed here', 'Use a method listed in the Allow header.'),
   'outcome-missing': entry(

@@ -57,7 +57,11 @@ export class PartitionProcesses {
       if (this.areStartsFailing) throw new HeadraceError('app-failed', 'The process has no memory.')
       isOpening = true
       const toAgent = localLink(agentPath)
-      const allPartitions = { ask: toAgent.ask.bind(toAgent), deliver: forward(() => toAgent).operations.deliver }
+      const allPartitions = {
+        ask: toAgent.ask.bind(toAgent),
+        watchOnAgent: toAgent.watch.bind(toAgent),
+        deliver: forward(() => toAgent).operations.deliver,
+      }
       return openPartition({ ...options, allPartitions }, launch, `${path}/edges`)
     }
     const run = (previousOwner: PreviousOwner | null, failures: number): void => {

@@ -9,7 +9,7 @@ import { useResource } from '../../state/resource.ts'
 import { formatMs, formatNumber } from '../../format.ts'
 import { Chart, type ChartKind } from './chart.tsx'
 import { Health } from './health.tsx'
-import { HotKeys, Nodes, OwnerTime, Partitions, Queries } from './tables.tsx'
+import { HotKeys, Nodes, OwnerTime, Partitions, Queries, Watchers } from './tables.tsx'
 
 const ranges = [1, 5, 15].map((minutes) => [minutes * 60_000, `${minutes} min`] as const)
 const keptMs = 15 * 60_000
@@ -71,6 +71,7 @@ export function OverviewPage() {
           <div class="stack">
             <HotKeys keys={activity.data.hotKeys} />
             <Queries queries={activity.data.queries} />
+            {!isUnreachable && <Watchers />}
           </div>
         )}
       </div>

@@ -1,4 +1,5 @@
 /** The tables of the overview. */
+import type { QueryWatchers } from '../../../edge/console/contract.ts'
 import type { NodeStatus } from '../../../link/contract.ts'
 import type { Activity, QueryActivity } from '../../../link/history-contract.ts'
 import type { PartitionView } from '../../../link/partition-contract.ts'
@@ -127,6 +128,37 @@ export function Queries({ queries }: { readonly queries: readonly QueryActivity[
           ))}
         </tbody>
       </table>
+    </Card>
+  )
+}
+
+export function Watchers() {
+  const resource = useResource('watchers', 5_000, () => get<{ queries: QueryWatchers[] }>('watchers'))
+  if (!resource.data?.queries.length) return null
+  return (
+    <Card title="Watchers on this node" about="The lag is the time from a commit until its result is sent.">
+      <Loaded resource={resource}>
+        {({ queries }) => (
+          <table>
+            <thead>
+              <tr>
+                <th class="grows">Query</th>
+                <th class="number">Watchers</th>
+                <th class="number">Longest lag</th>
+              </tr>
+            </thead>
+            <tbody>
+              {queries.map(({ query, watchers, lagMaxMs }) => (
+                <tr key={query}>
+                  <td class="grows mono">{query}</td>
+                  <td class="number">{formatCount(watchers)}</td>
+                  <td class="number">{formatMs(lagMaxMs || null)}</td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        )}
+      </Loaded>
     </Card>
   )
 }

@@ -1,0 +1,18 @@
+/** What the event streams of outcomes and of live queries have in common (HTML Living Standard, 9.2). */
+import type { Problem } from './problem-document.ts'
+import type { Request } from './request-reply-types.ts'
+
+export const streamHeaders = {
+  'content-type': 'text/event-stream; charset=utf-8',
+  'cache-control': 'no-cache, no-transform',
+  'x-accel-buffering': 'no',
+}
+
+export function wantsEvents({ method, raw }: Request): boolean {
+  return method === 'GET' && raw.headers.accept?.toLowerCase().includes('text/event-stream') === true
+}
+
+/** Returns the last event of a stream, after which a browser reconnects in `retryMs` milliseconds. */
+export function problemEvent(problem: Problem, retryMs: number): string {
+  return `retry: ${retryMs}\nevent: problem\ndata: ${JSON.stringify(problem)}\n\n`
+}

@@ -1,0 +1,36 @@
+/** Defines what live queries need from the query service, and from the code that delivers results to one watcher. */
+import type { QueryMessage, Sender } from '../link/contract.ts'
+import type { HeadraceError } from '../std/errors/errors.ts'
+
+export interface QuerySource {
+  /** Checks the caller and the input, and returns the query's key. Throws 'query-not-watchable' if the query has no key. */
+  keyOf(message: QueryMessage): Promise<string>
+  /** Reads a result from the databases, and never from the cache. */
+  load(message: QueryMessage): Promise<string>
+  /** Resolves when the listeners have received the invalidations of all commits so far. Returns null if they already have. */
+  waitUntilFresh(): Promise<void> | null
+  /** Returns true while a result may change without an invalidation. */
+  isBypassed(key: string): boolean
+  /** Null stands for all keys. Returns a function that removes the listener. */
+  onInvalidate(listener: (keys: Iterable<string> | null) => void): () => void
+}
+
+/** All watchers of a key receive the same object. */
+export interface Result {
+  readonly digest: string
+  /** JSON text on one line. */
+  readonly body: string
+}
+
+export interface Watcher {
+  /** False while the reader is behind. The watcher calls `Subscription.deliver` when its reader has caught up. */
+  readonly isWritable: boolean
+  /** Determines the caller's identity again. Throws if the caller has lost access. */
+  identify(): Sender | Promise<Sender>
+  send(result: Result): void
+  /** Called at most once. No result follows. */
+  end(error: HeadraceError): void
+}
+
+/** Returns true if an error concerns one caller or input, so that the other watchers of the key can go on. */
+export const isCallerError = ({ status }: HeadraceError): boolean => status < 500 && status !== 429

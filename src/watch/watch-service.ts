@@ -1,0 +1,130 @@
+/**
+ * Serves the polls of all edges of all nodes, so that a change costs one load. Each owner has its own service, which
+ * starts empty. If partitions share their tables, the agents have the services instead.
+ */
+import type { Definition } from '../app/definition.ts'
+import { limitTable } from '../app/options.ts'
+import { resultTtlMsDefault } from '../app/query.ts'
+import type { WatchMessage } from '../link/contract.ts'
+import type { WatchReply } from '../link/watch-contract.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
+import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
+import type { QuerySource } from './contract.ts'
+import { Pacer, requestCostMs } from './pacer.ts'
+import { WatchedKey, type WatchedKeyDependencies } from './watched-key.ts'
+
+/** A result is kept this long without a poll, in milliseconds. A busy edge waits before it polls again. */
+const idleMsMax = 10_000
+/** The interval at which idle results are removed, in milliseconds. */
+const sweepMs = 1_000
+
+type App = Pick<Definition, 'queries' | 'options' | 'partition'>
+
+export class WatchService {
+  readonly #app: App
+  readonly #source: QuerySource
+  readonly #refreshMs: number
+  readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
+  readonly #pacer = new Pacer(this.#lifetime)
+  readonly #keys = new Map<string, WatchedKey>()
+  /** Each query has its own queue of loads, so that a slow query delays no other query. */
+  readonly #byQuery = new Map<string, WatchedKeyDependencies>()
+  /** The functions that stop the timers and the listener, which exist only while a key is watched. */
+  #stops: (() => void)[] = []
+  #bytes = 0
+
+  /**
+   * Every `refreshMs` milliseconds, the service asks for the invalidations of other processes. That is also how an owner
+   * notices that it is cut off from home, and may be missing the commits of its successor.
+   */
+  constructor(app: App, source: QuerySource, refreshMs = 1_000) {
+    this.#app = app
+    this.#source = source
+    this.#refreshMs = refreshMs
+  }
+
+  /** See `Link.watch`. */
+  async watch({ poll, joins, isRouted: _, ...message }: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
+    const cacheKey = await this.#source.keyOf(message)
+    // Two shards can have different results under the same cache key.
+    const key = `${this.#app.partition?.index ?? ''}:${cacheKey}`
+    if (poll === undefined && !(joins && this.#keys.has(cacheKey))) return { key }
+    if (poll !== undefined && poll.key !== key) throw new HeadraceError('watch-outdated')
+    await this.#source.waitUntilFresh()
+    this.#lifetime.throwIfClosed()
+    const watched = this.#keys.get(cacheKey) ?? this.#add(cacheKey, message.query)
+    if (this.#source.isBypassed(cacheKey)) watched.invalidate(performance.now())
+    if (poll === undefined) return { key, resultId: watched.resultId }
+    if (!poll.waits) this.#pacer.allowFirstResult()
+    const reply = await watched.poll(message, poll, signal)
+    this.#pacer.charge(requestCostMs(reply.result?.body.length))
+    return reply
+  }
+
+  /** Rejects all polls with 'stopping', so that they go to the next owner. */
+  close(): void {
+    this.#lifetime.end()
+    this.#rejectPolls(new HeadraceError('stopping'))
+    for (const cacheKey of this.#keys.keys()) this.#remove(cacheKey)
+  }
+
+  #add(cacheKey: string, query: string): WatchedKey {
+    if (this.#keys.size === 0)
+      this.#stops = [
+        this.#source.onInvalidate((keys) => this.#invalidate(keys)),
+        this.#lifetime.every(this.#refreshMs, 'idle', () => this.#refresh()),
+        this.#lifetime.every(sweepMs, 'idle', () => this.#removeIdle(idleMsMax)),
+      ]
+    const dependencies = this.#byQuery.get(query) ?? this.#dependenciesOf(query)
+    const watched = new WatchedKey(dependencies)
+    this.#byQuery.set(query, dependencies)
+    this.#keys.set(cacheKey, watched)
+    return watched
+  }
+
+  #remove(cacheKey: string): void {
+    this.#keys.get(cacheKey)?.release()
+    this.#keys.delete(cacheKey)
+    if (this.#keys.size === 0) for (const stop of this.#stops) stop()
+  }
+
+  #dependenciesOf(query: string): WatchedKeyDependencies {
+    const { watchLoadsMax = limitTable.watchLoadsMax.default, watchBytesMax = limitTable.watchBytesMax.default } = this.#app.options
+    return {
+      lifetime: this.#lifetime,
+      loads: this.#pacer.createQueue(watchLoadsMax),
+      ttlMs: this.#app.queries.get(query)?.definition.ttlMs ?? resultTtlMsDefault,
+      load: (message) => {
+        this.#pacer.charge(requestCostMs())
+        return this.#source.load(message)
+      },
+      resize: (bytes) => {
+        if (this.#bytes + bytes > watchBytesMax) this.#removeIdle(0)
+        if (this.#bytes + bytes > watchBytesMax)
+          throw new HeadraceError(
+            'streams-full',
+            `With this result of '${query}', the watched results would have ${this.#bytes + bytes} bytes; watchBytesMax is ${watchBytesMax}.`,
+          )
+        this.#bytes += bytes
+      },
+    }
+  }
+
+  #invalidate(keys: Iterable<string> | null): void {
+    const now = performance.now()
+    for (const key of keys ?? this.#keys.keys()) this.#keys.get(key)?.invalidate(now)
+  }
+
+  async #refresh(): Promise<void> {
+    await this.#source.waitUntilFresh()?.catch((error: unknown) => this.#rejectPolls(headraceErrorOf(error, 'internal')))
+  }
+
+  #removeIdle(afterMs: number): void {
+    const now = performance.now()
+    for (const [cacheKey, watched] of this.#keys) if (watched.idleMs(now) > afterMs) this.#remove(cacheKey)
+  }
+
+  #rejectPolls(error: HeadraceError): void {
+    for (const watched of this.#keys.values()) watched.rejectPolls(error)
+  }
+}
