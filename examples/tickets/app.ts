@@ -23,6 +23,7 @@ export const shop = sqlite('tickets', {
       state text not null,
       cents integer not null,
       hold_ms integer not null,
+      seats integer not null,
       free integer not null check (free >= 0),
       waiting integer not null check (waiting >= 0)
     );
@@ -30,12 +31,14 @@ export const shop = sqlite('tickets', {
       event text not null,
       buyer text not null,
       state text not null,
+      seat integer,
       place integer not null,
       hold_ends_at integer not null,
       charge text,
       primary key (event, buyer)
     );
-    create index if not exists tickets_state on tickets (event, state)`,
+    create index if not exists tickets_state on tickets (event, state);
+    create index if not exists tickets_seat on tickets (event, seat) where seat is not null`,
 })
 
 type Event = {
@@ -44,11 +47,21 @@ type Event = {
   state: 'on-sale' | 'cancelled'
   cents: number
   hold_ms: number
+  seats: number
   free: number
   waiting: number
 }
 type State = 'waiting' | 'held' | 'paying' | 'sold' | 'refunding' | 'refunded'
-type Ticket = { event: string; buyer: string; state: State; place: number; hold_ends_at: number; charge: string | null }
+/** `seat` is null if the buyer takes any seat. */
+type Ticket = {
+  event: string
+  buyer: string
+  state: State
+  seat: number | null
+  place: number
+  hold_ends_at: number
+  charge: string | null
+}
 
 const events = table<Event>(shop, 'events').key('id')
 const tickets = table<Ticket>(shop, 'tickets').key('event', 'buyer')
@@ -68,6 +81,8 @@ const event = z.string().regex(/^[\w-]{1,64}$/)
 // A follow-up inherits the caller of its cause, who may be the organizer or another buyer. So its input names the buyer.
 const ticketKey = z.object({ event, buyer: z.string() })
 const byEvent = ({ event }: { event: string }): string => event
+const mapKey = ({ event }: { event: string }): string => `map:${event}`
+const changesMap = (input: { event: string }): string[] => [mapKey(input)]
 const holdName = (event: string, buyer: string): string => `hold:${event}:${buyer}`
 
 const servicesUrl = process.env['SERVICES_URL'] ?? 'http://127.0.0.1:4000'
@@ -91,34 +106,41 @@ export const create = command('event.create', {
   }),
   caller: person,
   key: byEvent,
+  invalidates: changesMap,
   tables: { events },
   async run({ input: { event, seats, cents, holdSeconds }, caller, tables: { events } }) {
     if ((await events.get(event)) !== null) return reject('event-exists')
-    events.insert({ id: event, organizer: caller.id, state: 'on-sale', cents, hold_ms: holdSeconds * 1000, free: seats, waiting: 0 })
+    events.insert({ id: event, organizer: caller.id, state: 'on-sale', cents, hold_ms: holdSeconds * 1000, seats, free: seats, waiting: 0 })
     return accept()
   },
 })
 
 export const hold = command('ticket.hold', {
-  summary: 'Hold a ticket, or join the waiting list if no seat is free.',
-  input: z.object({ event }),
+  summary: 'Hold a ticket for one seat or for any seat. If no seat is free, you join the waiting list.',
+  input: z.object({ event, seat: z.int().min(1).max(seatsMax).optional() }),
   caller: person,
   key: byEvent,
+  invalidates: changesMap,
   tables: { events, tickets },
-  async run({ input: { event }, caller: { id: buyer }, position, acceptedAt, tables: { events, tickets } }) {
-    const [sale, ticket] = await Promise.all([events.get(event), tickets.get({ event, buyer })])
+  async run({ input: { event, seat = null }, caller: { id: buyer }, position, acceptedAt, tables: { events, tickets } }) {
+    const [sale, ticket, onSeat] = await Promise.all([
+      events.get(event),
+      tickets.get({ event, buyer }),
+      seat === null ? [] : tickets.find({ event, seat }),
+    ])
     if (sale?.state !== 'on-sale') return reject('not-on-sale')
-    if (ticket !== null) return reject('ticket-exists', `Your ticket is ${ticket.state}.`)
+    if (ticket !== null) return reject('ticket-exists', `You already have a ticket, which is ${ticket.state}.`)
+    if (onSeat.length > 0 || (seat ?? 0) > sale.seats) return reject('seat-unavailable', `Seat ${seat} is not available.`)
 
     if (sale.free === 0) {
       if (sale.waiting >= waitingMax) return reject('sold-out')
       events.add(event, { waiting: 1 })
-      tickets.insert({ event, buyer, state: 'waiting', place: position, hold_ends_at: 0, charge: null })
+      tickets.insert({ event, buyer, state: 'waiting', seat: null, place: position, hold_ends_at: 0, charge: null })
       return accept({ state: 'waiting' })
     }
     const endsAt = acceptedAt + sale.hold_ms
     events.add(event, { free: -1 })
-    tickets.insert({ event, buyer, state: 'held', place: position, hold_ends_at: endsAt, charge: null })
+    tickets.insert({ event, buyer, state: 'held', seat, place: position, hold_ends_at: endsAt, charge: null })
     return accept({ state: 'held' }, { send: [followUp(expire, { event, buyer }, { at: endsAt, name: holdName(event, buyer) })] })
   },
 })
@@ -127,10 +149,15 @@ export const hold = command('ticket.hold', {
 const expire = command('ticket.expire', {
   input: ticketKey,
   key: byEvent,
+  invalidates: changesMap,
   internal: true,
   tables: { events, tickets },
   async run({ input: { event, buyer }, acceptedAt, tables: { events, tickets } }) {
-    const [sale, waiting] = await Promise.all([events.get(event), tickets.find({ event, state: 'waiting' })])
+    const [sale, ticket, waiting] = await Promise.all([
+      events.get(event),
+      tickets.get({ event, buyer }),
+      tickets.find({ event, state: 'waiting' }),
+    ])
     tickets.delete({ event, buyer })
     const [next] = waiting.toSorted((a, b) => a.place - b.place)
     if (sale?.state !== 'on-sale' || next === undefined) {
@@ -141,7 +168,7 @@ const expire = command('ticket.expire', {
     const offered = { event, buyer: next.buyer }
     const endsAt = acceptedAt + sale.hold_ms
     events.add(event, { waiting: -1 })
-    tickets.update(offered, { state: 'held', hold_ends_at: endsAt })
+    tickets.update(offered, { state: 'held', seat: ticket?.seat ?? null, hold_ends_at: endsAt })
     return accept(null, {
       // The command sends itself. TypeScript can infer its type only if `send` is a function.
       send: () => [
@@ -158,6 +185,7 @@ export const pay = command('ticket.pay', {
   input: z.object({ event, card: z.string().min(1).max(64) }),
   caller: person,
   key: byEvent,
+  invalidates: changesMap,
   tables: { events, tickets },
   async run({ input: { event, card }, caller: { id: buyer }, tables: { events, tickets } }) {
     const [sale, ticket] = await Promise.all([events.get(event), tickets.get({ event, buyer })])
@@ -173,6 +201,7 @@ export const pay = command('ticket.pay', {
 export const charge = command('ticket.charge', {
   input: ticketKey.extend({ card: z.string(), cents: z.int() }),
   key: byEvent,
+  invalidates: changesMap,
   tables: { events, tickets },
   performOptions: { timeoutMs: 10_000, retryBaseMs: 200 },
   // A declined card is a result, not an error. The service then returns no charge.
@@ -204,6 +233,7 @@ export const cancel = command('event.cancel', {
   input: z.object({ event }),
   caller: person,
   key: byEvent,
+  invalidates: changesMap,
   tables: { events, tickets },
   timeoutMs: 5_000,
   async run({ input: { event }, caller, tables: { events, tickets } }) {
@@ -222,6 +252,7 @@ export const cancel = command('event.cancel', {
 export const refund = command('ticket.refund', {
   input: ticketKey.extend({ charge: z.string() }),
   key: byEvent,
+  invalidates: changesMap,
   tables: { tickets },
   // Each command has its own concurrency, so thousands of refunds do not delay the charges for other events.
   performOptions: { timeoutMs: 10_000, retryBaseMs: 200, concurrency: 50 },
@@ -259,9 +290,29 @@ export const sales = query('event.sales', {
   },
 })
 
+/** The query has a key, so it can be watched. All watchers of an event share one result, which shows everyone who sits where. */
+export const seatMap = query('seat.map', {
+  summary: 'The ticket on each seat of an event, or null for a free seat.',
+  input: z.object({ event }),
+  key: mapKey,
+  databases: { shop },
+  async load({ event }, { shop }) {
+    const [sale] = await shop.sql<Pick<Event, 'seats'>>`select seats from events where id = ${event}`
+    const taken = await shop.sql<Pick<Ticket, 'seat' | 'buyer' | 'state'>>`
+      select seat, buyer, state from tickets where event = ${event} and state <> 'waiting' order by place desc`
+    const chosen = new Map(taken.map((ticket) => [ticket.seat, ticket]))
+    // The tickets for any seat fill the seats that nobody has chosen, from the front.
+    const others = taken.filter(({ seat }) => seat === null)
+    return Array.from({ length: sale?.seats ?? 0 }, (_, index) => {
+      const ticket = chosen.get(index + 1) ?? others.pop()
+      return ticket === undefined ? null : { buyer: ticket.buyer, state: ticket.state }
+    })
+  },
+})
+
 export default defineApp({
   name: 'tickets',
   identify,
   commands: [create, hold, expire, pay, charge, cancel, refund, mail],
-  queries: [ticketState, sales],
+  queries: [ticketState, sales, seatMap],
 })

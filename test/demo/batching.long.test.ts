@@ -41,6 +41,7 @@ const workloads: Record<string, (random: Random, item: string, user: string) => 
   'examples/tickets': (random, event, user) => [
     ['event.create', { event, seats: 6, cents: 100 }, 'organizer'],
     ['ticket.hold', { event }, user],
+    ['ticket.hold', { event, seat: random.between(1, 7) }, user],
     ['ticket.pay', { event, card: random.pick(['visa', 'declined']) }, user],
     ...(user === 'user9' && random.int(4) === 0 ? [['event.cancel', { event }, 'organizer'] as const] : []),
   ],

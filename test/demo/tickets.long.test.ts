@@ -13,7 +13,7 @@ const example = join(root, 'examples/tickets')
 const buyers = repeatCount({ some: 300, all: 2000 })
 const readme = readFileSync(join(example, 'README.md'), 'utf8').replace(/\b200([01])\b/g, (_, more) => String(buyers + Number(more)))
 const blocks = [...readme.matchAll(/^```\n(.*?)^```/gms)].map(([, block]) => block)
-const [, smallSale = '', largeSale = '', results = ''] = blocks
+const [smallSale = '', largeSale = '', results = ''] = blocks.slice(-3)
 
 it('ends a hold, and charges and refunds each buyer once, although the services fail and the node is killed', async () => {
   const services = spawnHeadrace(['run', join(example, 'services.ts')], { environment: { SERVICES_PORT: '0' } })

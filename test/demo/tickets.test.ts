@@ -1,6 +1,6 @@
 /** Tests the ticket shop example with a test app, whose clock and services the test controls. */
 import { expect, it, onTestFinished } from 'vitest'
-import tickets, { cancel, charge, create, hold, mail, pay, refund, sales, ticketState } from '../../examples/tickets/app.ts'
+import tickets, { cancel, charge, create, hold, mail, pay, refund, sales, seatMap, ticketState } from '../../examples/tickets/app.ts'
 import { createTestApp } from '../../src/testing/test-app.ts'
 
 const event = 'jazz'
@@ -52,6 +52,26 @@ it('passes the seat of an ended hold down the waiting list, in order of arrival'
   await app.advance(2 * holdMs)
   expect(mails).toEqual(['bob: A ticket for jazz is now held for you.', 'ann: A ticket for jazz is now held for you.'])
   expect(await hold('cy')).toMatchObject({ result: { state: 'held' } })
+})
+
+it('gives a chosen seat to one buyer, and shows each change in the seat map', async () => {
+  const { app, hold: holdAny, pay, cancel } = await openShop(2)
+  const choose = (buyer: string, seat: number) => app.submit(hold, { event, seat }, as(buyer))
+  const map = async () => (await app.query(seatMap, { event }, as('olga'))).map((ticket) => ticket && `${ticket.buyer} ${ticket.state}`)
+  expect(await map()).toEqual([null, null])
+  const outcomes = await Promise.all([choose('ann', 1), choose('bob', 1), choose('cy', 3)])
+  expect(outcomes).toMatchObject([{ status: 'committed' }, { code: 'seat-unavailable' }, { code: 'seat-unavailable' }])
+  for (const buyer of ['bob', 'cy']) await holdAny(buyer)
+  expect(await map()).toEqual(['ann held', 'bob held'])
+
+  await pay('bob')
+  await app.advance(0)
+  expect(await map()).toEqual(['ann held', 'bob sold'])
+  await app.advance(holdMs)
+  expect(await map()).toEqual(['cy held', 'bob sold'])
+  await cancel()
+  await app.advance(holdMs)
+  expect(await map()).toEqual(['bob refunded', null])
 })
 
 it('either sells or releases a ticket whose payment arrives just as its hold ends', async () => {
