@@ -53,7 +53,9 @@ export interface LogEngine {
 
 export interface ReaderOptions {
   readonly app: string
-  /** For each lane (partition), the position of the last entry that was committed to home. */
+  /** The app's partition. Each partition of an app has its own reader, which reads all lanes. */
+  readonly partition?: number | undefined
+  /** For each lane, the position of the last entry that was committed to home. The owner updates this map after each commit. */
   readonly positions: ReadonlyMap<string, string>
 }
 
@@ -118,6 +120,8 @@ export interface LogMessage {
   readonly headers: Readonly<Record<string, string>>
   /** Null if the message has no body. */
   readonly body: Buffer | null
+  /** Set if the engine could not decompress or decode the body. It says why, and the message becomes a dead event. */
+  readonly undecodable?: string | undefined
 }
 
 export interface WriterOptions {

@@ -21,7 +21,8 @@ const source = { name: 'The body' }
  * 'body-not-json', 'body-too-deep' or 'body-forbidden-key'.
  */
 export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
-  const { body } = message
+  const { body, undecodable } = message
+  if (undecodable !== undefined) throw new HeadraceError('message-invalid', undecodable)
   if (body === null) throw new HeadraceError('message-invalid', 'The message has no body. Send the input as JSON.')
   if (body.length > 5 && body[0] === 0 && body[1] === 0)
     throw new HeadraceError('body-not-json', 'The body begins with zero bytes, as the id of a schema registry does. Send plain JSON.')
