@@ -11,7 +11,8 @@
  *
  * Every engine must guarantee:
  * - The entries of a lane are delivered in order, and no entry is skipped silently.
- * - The engine connects on its first call. Every call finishes within a timeout that the engine sets.
+ * - The engine connects on its first call. Every call finishes within a timeout that the engine sets, plus the time for
+ *   which a broker throttles the client.
  * - No error contains a password.
  */
 import type { HeadraceError } from '../std/errors/errors.ts'
@@ -137,6 +138,8 @@ export interface LogWriter {
    * such page, or if the log lacks the `receipts` capability.
    */
   readonly receipt: string | null
+  /** The size limit of the next page, if the writer has one. A page with a single event may be larger. */
+  readonly pageBytesMax?: number | undefined
   /**
    * Publishes a page of events, and resolves when the log has stored the page. Events with the same key keep their
    * order. Calls must not overlap.

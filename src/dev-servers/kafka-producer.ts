@@ -28,7 +28,7 @@ export class PlainProducer {
   readonly #partitions = new Map<string, Promise<Partition[]>>()
 
   static open(url: string): Promise<PlainProducer> {
-    return new Cluster(kafkaUrl(url, []), timeoutMs).session(async (session) => new PlainProducer(session))
+    return new Cluster({ url: kafkaUrl(url, []), timeoutMs }).session('producer', async (session) => new PlainProducer(session))
   }
 
   private constructor(session: Session) {
@@ -39,9 +39,7 @@ export class PlainProducer {
   async makeTopic(name: string, partitions: number, settings: Readonly<Record<string, string>> = {}): Promise<void> {
     const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
     const topic = { name, numPartitions: partitions, replicationFactor: -1, assignments: [], configs }
-    const { topics } = await this.session.callAny((client, connection) =>
-      client.createTopicsV7.api.async(connection, [topic], timeoutMs, false),
-    )
+    const { topics } = await this.session.callController((api) => api.send('createTopics', [topic], timeoutMs, false))
     this.session.check(topics[0]?.errorCode, errorContext)
     await this.#retry(name, async () => {
       for (const _ of this.session.cluster.candidates()) {
@@ -63,8 +61,8 @@ export class PlainProducer {
         headers: new Map(Object.entries(headers).map(([name, value]) => [Buffer.from(name), Buffer.from(value)])),
       }))
       for (const [leader, leaderRecords] of groupBy(records, ({ partition }) => leaderOf(partitions[partition] as Partition))) {
-        const response = await this.session.call(leader, (client, connection) =>
-          client.produceV9.api.async(connection, -1, timeoutMs / 2, leaderRecords, { producerEpoch: -1, firstSequence: -1 }),
+        const response = await this.session.call(leader, (api) =>
+          api.send('produce', -1, timeoutMs / 2, leaderRecords, { producerEpoch: -1, firstSequence: -1 }),
         )
         for (const { partitionResponses } of typeof response === 'boolean' ? [] : response.responses)
           for (const { errorCode } of partitionResponses) this.session.check(errorCode, errorContext)

@@ -4,7 +4,7 @@
  */
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { delimiter, join } from 'node:path'
 import { promisify } from 'node:util'
 import { unsupportedNodeReason } from '../connections/kafka/client.ts'
 import { freePort } from '../std/net/free-port.ts'
@@ -45,6 +45,8 @@ export interface KafkaServerOptions {
   readonly settings?: Readonly<Record<string, string | number | boolean>> | undefined
   /** Additional arguments for the Kafka tool that formats the broker's data folder, such as `--add-scram`. */
   readonly formatArgs?: readonly string[] | undefined
+  /** A folder with further Java classes for the broker. */
+  readonly plugins?: string | undefined
   /** If true, the broker starts more slowly but runs at full speed. Use this for benchmarks. */
   readonly isFast?: boolean | undefined
 }
@@ -72,7 +74,7 @@ export async function startKafkaCluster(brokers: number): Promise<Server[]> {
 
 async function startBroker(id: number, controllers: readonly number[], options: KafkaServerOptions): Promise<Server> {
   const java = programPath('java')
-  const jars = ['-cp', await classPath(kafkaArtifacts)]
+  const jars = ['-cp', [await classPath(kafkaArtifacts), options.plugins ?? []].flat().join(delimiter)]
   const configure = (directory: string, port: number): string => {
     const settings = Object.entries({
       ...brokerSettings(id, port, controllers, options),

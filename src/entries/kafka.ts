@@ -1,3 +1,5 @@
 /** `headrace/kafka`: lets an app read commands from Kafka and publish events to Kafka. Requires Node.js 22.22 or newer. */
 export type { LogCapabilities, LogEngine } from '../command-log/contract.ts'
-export { type KafkaLogOptions, kafkaLog, kafkaLogCapabilities } from '../command-log/kafka/engine.ts'
+export { kafkaLog, kafkaLogCapabilities } from '../command-log/kafka/engine.ts'
+export type { KafkaMessageInfo } from '../command-log/kafka/hooks.ts'
+export type { KafkaLogOptions } from '../command-log/kafka/options.ts'

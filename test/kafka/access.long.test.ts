@@ -4,15 +4,15 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { inspect } from 'node:util'
-import { afterAll, describe, expect, it } from 'vitest'
+import { afterAll, describe, expect, it, vi } from 'vitest'
 import { pause } from '../../src/std/async/backoff.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { errorOf, collectEvents } from '../support/apps.ts'
-import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, steps, useKafka } from './harness.ts'
+import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, steps, useOwnKafka } from './harness.ts'
 
 const password = 'p@ss/w?rd'
 /** The numeric codes that the Kafka protocol uses in access control lists. */
-const types = { topic: 2, transactionalId: 5 }
+const types = { topic: 2, group: 3, transactionalId: 5 }
 const operations = { Read: 3, Write: 4, Create: 5, DescribeConfigs: 10 }
 const [literal, allow] = [3, 3]
 
@@ -20,7 +20,7 @@ describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
   const ports = { SASL: 0, SECURE: 0, MUTUAL: 0 }
   let folder = ''
   const file = (name: string): string => join(folder, name)
-  const kafka = useKafka(async () => {
+  const kafka = useOwnKafka(async () => {
     folder = mkdtempSync(join(tmpdir(), 'headrace-kafka-'))
     for (const name of ['broker', 'app']) {
       const made = ['-x509', '-newkey', 'rsa:2048', '-nodes', '-subj', `/CN=${name}`, '-addext', 'subjectAltName=IP:127.0.0.1']
@@ -39,7 +39,9 @@ describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
       settings: {
         'authorizer.class.name': 'org.apache.kafka.metadata.authorizer.StandardAuthorizer',
         'super.users': 'User:ANONYMOUS',
-        'listener.name.sasl.sasl.enabled.mechanisms': 'PLAIN',
+        'listener.name.sasl.sasl.enabled.mechanisms': 'PLAIN,OAUTHBEARER',
+        'listener.name.sasl.oauthbearer.sasl.jaas.config': `${module('oauthbearer.OAuthBearer')} unsecuredLoginStringClaim_sub="broker";`,
+        'listener.name.sasl.oauthbearer.connections.max.reauth.ms': 2_000,
         'listener.name.sasl.plain.sasl.jaas.config': `${module('plain.Plain')} user_app="${password}";`,
         'listener.name.sasl.plain.connections.max.reauth.ms': 2_000,
         'listener.name.secure.sasl.enabled.mechanisms': 'SCRAM-SHA-512',
@@ -73,6 +75,7 @@ describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
     ['Read', 'topic', commands],
     ['Write', 'topic', `${name}.receipts`],
     ['DescribeConfigs', 'topic', commands],
+    ['Read', 'group', `headrace-${name}`],
   ]
 
   async function grant(privileges: readonly Privilege[]): Promise<void> {
@@ -80,7 +83,7 @@ describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
       ...{ resourceType: types[type], resourceName, resourcePatternType: literal },
       ...{ principal: 'User:app', host: '*', operation: operations[operation], permissionType: allow },
     }))
-    await kafka.producer.session.callAny((client, connection) => client.createAclsV3.api.async(connection, acls as never))
+    await kafka.producer.session.callAny(({ client, connection }) => client.createAclsV3.api.async(connection, acls as never))
   }
 
   it.each(Object.keys(urls) as (keyof typeof urls)[])(
@@ -119,9 +122,40 @@ describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
     await scene.send(steps(0, 1))
     await expect
       .poll(() => notices.map(({ message }) => message).join('\n'))
-      .toMatch(/Grant DescribeConfigs.*\n.*Grant Write on the topic, and on '.*receipts'/)
-    await grant(privileges.slice(5))
+      .toMatch(/Grant DescribeConfigs.*Grant Write on the topic, and on '.*receipts'/s)
+    await grant(privileges.slice(5, 7))
     await waitUntilPublished(app)
+    await expect.poll(() => notices.map(({ message }) => message).join()).toMatch(/cannot show their lag.*Grant Read on the group/)
+  })
+
+  /** Returns an unsigned token, which Kafka's default validator accepts. */
+  const tokenFor = (seconds: number): string =>
+    [{ alg: 'none' }, { sub: 'app', exp: Date.now() / 1_000 + seconds }]
+      .map((part) => `${Buffer.from(JSON.stringify(part)).toString('base64url')}.`)
+      .join('')
+  const withToken = (token: () => string | Promise<string>) => ({ url: `kafka://127.0.0.1:${ports.SASL}`, oauth: { token } })
+
+  it('can log in with OAuth, and gets a new token when the login expires', async () => {
+    const scene = await KafkaFixture.open(kafka)
+    await grant(privilegesOf(scene))
+    const token = vi.fn(async () => `${tokenFor(600)}\n`)
+    const app = await scene.start({ emits: true, log: withToken(token) })
+    await scene.send(steps(0, 5))
+    await expect.poll(async () => (await scene.published()).length).toBe(5)
+    token.mockClear()
+    await pause(2_200)
+    await scene.send(steps(5, 10))
+    await scene.waitForRows(10)
+    await waitUntilPublished(app)
+    expect(token).toHaveBeenCalled()
+  })
+
+  it('is told why a login with OAuth fails', async () => {
+    const scene = await KafkaFixture.open(kafka)
+    const failure = async (token: () => Promise<string>) => (await errorOf(scene.start({ log: withToken(token) }))).message
+    expect(await failure(async () => tokenFor(-600))).toBe('Kafka refuses the OAuth token: {"status":"invalid_token"}')
+    expect(await failure(() => Promise.reject(new Error('No credentials.')))).toBe('oauth.token of kafkaLog failed: No credentials.')
+    expect(await failure(async () => ({ token: 'secret' }) as never)).toMatch(/must return only the token/)
   })
 
   it('gets an error that explains what is wrong with the URL, and that never contains the password', async () => {

@@ -17,25 +17,31 @@ import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 import { afterTest, errorOf, sendCommand } from '../support/apps.ts'
 import { repeatCount } from '../support/sample.ts'
-import { waitUntilPublished, expectOnceInOrder, kcat, KafkaFixture, listDeadEvents, skipped, steps, useKafka } from './harness.ts'
+import {
+  waitUntilPublished,
+  expectOnceInOrder,
+  kcat,
+  KafkaFixture,
+  listDeadEvents,
+  openLog,
+  skipped,
+  steps,
+  useOwnKafka,
+} from './harness.ts'
 
 const page = (from: number, to: number): LogEvent[] =>
   steps(from, to).map(({ key, body }, index) => ({ key, id: `e${from + index}`, headers: {}, body: `${body}` }))
 
 describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
   let proxy: TcpProxy
-  const kafka = useKafka(async () => {
+  const kafka = useOwnKafka(async () => {
     const port = await freePort()
     proxy = await TcpProxy.to(port)
     return { listeners: { VIA: { protocol: 'PLAINTEXT', port, advertised: proxy.port } } }
   })
   const viaProxy = () => ({ url: `kafka://127.0.0.1:${proxy.port}`, timeoutMs: 2_000 })
 
-  function engine(url = kafka.server.url) {
-    const log = kafkaLog({ url })
-    afterTest(() => log.close())
-    return log
-  }
+  const engine = (url = kafka.server.url) => openLog({ url })
 
   it('have their key, id and headers, and go to the partition that the Java producer chooses for their key', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 5 })

@@ -1,5 +1,5 @@
 /**
- * Shared helpers for the Kafka tests. Each test file gets a broker, and each test gets an app with its own topics.
+ * Shared helpers for the Kafka tests. Each test gets an app with its own topics.
  * `kcat` acts as the external producer and consumer.
  */
 import { spawn } from 'node:child_process'
@@ -18,17 +18,31 @@ import { type KafkaServerOptions, kafkaArtifacts } from '../../src/dev-servers/k
 import { onPostgres } from '../cli/databases.ts'
 import { afterTest, rowsOf, temporaryFolder } from '../support/apps.ts'
 import { brokerSkipSuffix } from '../support/java-brokers.ts'
-import { newDatabase } from '../support/shared-servers.ts'
+import { newDatabase, sharedKafkaPort } from '../support/shared-servers.ts'
 
 export const skipped = await brokerSkipSuffix(kafkaMissing() ?? programMissing('kcat'), kafkaArtifacts)
 
-export interface Kafka {
-  readonly server: Server
+type Address = Pick<Server, 'url' | 'port'>
+
+export interface Kafka<Broker = Address> {
+  readonly server: Broker
   readonly producer: PlainProducer
 }
 
+/** Connects the tests of the enclosing `describe` to the broker that all test files share. */
+export function useKafka(): Kafka {
+  const kafka = {} as { server: Address; producer: PlainProducer }
+  beforeAll(async () => {
+    const port = await sharedKafkaPort()
+    kafka.server = { port, url: `kafka://127.0.0.1:${port}` }
+    kafka.producer = await PlainProducer.open(kafka.server.url)
+  })
+  afterAll(() => kafka.producer?.close())
+  return kafka
+}
+
 /** Starts a Kafka broker before the tests of the enclosing `describe`, and stops the broker after them. */
-export function useKafka(options: () => Promise<KafkaServerOptions> = async () => ({})): Kafka {
+export function useOwnKafka(options: () => Promise<KafkaServerOptions> = async () => ({})): Kafka<Server> {
   const kafka = {} as { server: Server; producer: PlainProducer }
   beforeAll(async () => {
     kafka.server = await startKafka(await options())
@@ -199,18 +213,25 @@ export async function waitUntilPublished(app: App): Promise<void> {
   await expect.poll(left, { timeout: 150_000, interval: 100 }).toBe('0 left')
 }
 
+/** Creates an engine that is closed after the test. */
+export function openLog(options: KafkaLogOptions) {
+  const log = kafkaLog(options)
+  afterTest(() => log.close())
+  return log
+}
+
 export const listDeadEvents = async (app: App) => (await app.link.operations.deadEvents?.({ after: 0, limit: 100 })) ?? []
 
 export const logHealthMetrics = async (app: App) => (await app.link.operations.vitals?.())?.owner?.log
 
-export function spawnKcat(server: Server, args: readonly string[]) {
+export function spawnKcat(server: Address, args: readonly string[]) {
   const child = spawn(programPath('kcat'), ['-b', `127.0.0.1:${server.port}`, ...args])
   afterTest(() => child.kill('SIGKILL'))
   return child
 }
 
 /** Runs `kcat` and returns its standard output. Throws if `kcat` exits with an error. */
-export async function kcat(server: Server, args: readonly string[], input: string | Buffer = ''): Promise<string> {
+export async function kcat(server: Address, args: readonly string[], input: string | Buffer = ''): Promise<string> {
   const child = spawnKcat(server, args)
   const [out, errors]: [Buffer[], Buffer[]] = [[], []]
   child.stdout.on('data', (chunk: Buffer) => out.push(chunk))

@@ -14,7 +14,7 @@ import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headra
 import { groupForTest } from '../partitions/group.ts'
 import { afterTest } from '../support/apps.ts'
 import { repeatCount, sampled } from '../support/sample.ts'
-import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, type Step, steps, stepTable, useKafka } from './harness.ts'
+import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, type Step, steps, stepTable, useOwnKafka } from './harness.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 const noPostgres = serverMissing('postgres')
@@ -44,7 +44,7 @@ async function expectWhole(scene: KafkaFixture, count: number): Promise<void> {
 }
 
 describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
-  const kafka = useKafka()
+  const kafka = useOwnKafka()
 
   const points = [...logCrashPointNames, 'commit.before-decision', 'commit.after-decision']
   const cases = (noPostgres === null ? ['sqlite', 'postgres'] : ['sqlite']).flatMap((home) => points.map((point) => ({ home, point })))

@@ -2,23 +2,25 @@
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { leaderOf, describeTopics as partitionsOf, partitionsIn } from '../../src/command-log/kafka/topics.ts'
+import { leaderOf, describeTopics as partitionsOf, partitionsIn, refuseCompacted } from '../../src/command-log/kafka/topics.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { collectEvents, nextEvent, sendCommand } from '../support/apps.ts'
-import { expectOnceInOrder, logHealthMetrics, KafkaFixture, type Settings, skipped, steps, useKafka } from './harness.ts'
+import { expectOnceInOrder, kcat, logHealthMetrics, KafkaFixture, type Settings, skipped, steps, useOwnKafka } from './harness.ts'
 
 describe.skipIf(skipped)(`a command topic${skipped}`, () => {
-  const kafka = useKafka()
+  const kafka = useOwnKafka(async () => ({ settings: { 'log.cleaner.backoff.ms': 200 } }))
 
   async function deleteBefore(topic: string, offset: number, index = 0): Promise<void> {
     const { session } = kafka.producer
     const partition = partitionsIn(await partitionsOf(session, [topic]), topic)[index]
     const topics = [{ name: topic, partitions: [{ partitionIndex: index, offset: BigInt(offset) }] }]
-    await session.call(leaderOf(partition as never), (client, connection) => client.deleteRecordsV2.api.async(connection, topics, 10_000))
+    await session.call(leaderOf(partition as never), ({ client, connection }) =>
+      client.deleteRecordsV2.api.async(connection, topics, 10_000),
+    )
   }
 
   const grow = (name: string, count: number) =>
-    kafka.producer.session.callAny((client, connection) =>
+    kafka.producer.session.callAny(({ client, connection }) =>
       client.createPartitionsV3.api.async(connection, [{ name, count, assignments: null as never }], 10_000, false),
     )
 
@@ -101,6 +103,37 @@ describe.skipIf(skipped)(`a command topic${skipped}`, () => {
     expect((await gapAtStart(scene, { log })).message).toContain('Offsets 10 to 10 ')
   })
 
+  it('that was compacted for a while reports the removed commands, and one passGap skips them all', async () => {
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
+    const configure = (settings: Record<string, string>) => {
+      const configs = Object.entries(settings).map(([name, value]) => ({ name, value, configOperation: 0 }))
+      const resources = [{ resourceType: 2, resourceName: scene.commands, configs }]
+      return kafka.producer.session.callAny(({ client, connection }) =>
+        client.incrementalAlterConfigsV1.api.async(connection, resources as never, false),
+      )
+    }
+    const send = (from: number, keys: string) =>
+      scene.send(steps(from, from + keys.length).map((each, at) => ({ ...each, key: keys.charAt(at) })))
+    await send(0, 'x')
+    await readUpTo(scene, 1)
+    await configure({ 'cleanup.policy': 'compact', 'segment.ms': '100', 'min.cleanable.dirty.ratio': '0' })
+    await send(1, 'baacada')
+    // Kafka compacts only closed segments, and closes a segment when a later message arrives.
+    await pause(1_000)
+    await send(8, 'z')
+    await expect.poll(() => kcat(kafka.server, ['-C', '-e', '-q', '-t', scene.commands, '-f', '%k'])).toBe('xbcdaz')
+    await configure({ 'cleanup.policy': 'delete' })
+    await expect.poll(() => refuseCompacted(kafka.producer.session, [scene.commands])).toEqual([])
+
+    const { message, passGap } = await gapAtStart(scene)
+    expect(message).toContain(`Offsets 2 to 3 of ${scene.commands}/0 were removed by compaction before they were read`)
+    expect(await numbers(scene)).toEqual([0, 1])
+    const notices = collectEvents('headrace:notice')
+    await scene.start({ log: { passGap: `another, ${passGap}` } })
+    await expect.poll(() => numbers(scene)).toEqual([0, 1, 4, 6, 7, 8])
+    expect(notices.map((each) => each.message.slice(0, 14))).toEqual(['Offsets 2 to 3', 'Offsets 5 to 5'])
+  })
+
   it('accepts the passGap value from the first error, even if other partitions were read since then', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 2 })
     await scene.send([...to(0, 0, 1), ...to(1, 1, 2)])
@@ -134,7 +167,7 @@ describe.skipIf(skipped)(`a command topic${skipped}`, () => {
     await scene.send([...to(0, 0, 3), ...to(1, 3, 4)])
     await scene.waitForRows(4)
     const gap = nextGap()
-    await kafka.producer.session.callAny((client, connection) =>
+    await kafka.producer.session.callAny(({ client, connection }) =>
       client.deleteTopicsV6.api.async(connection, [{ name: scene.commands }], 10_000),
     )
     await kafka.producer.makeTopic(scene.commands, 1)

@@ -13,7 +13,7 @@ import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import type { TestProject } from 'vitest/node'
 import { testCacheFolder } from '../../src/dev-servers/cache-folder.ts'
-import { type Server, startMariadb, startPostgres, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, startKafka, startMariadb, startPostgres, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
 import { memoryFolder } from './memory-folder.ts'
 
 declare module 'vitest' {
@@ -69,6 +69,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
       await connection.end()
     },
   },
+  kafka: { start: () => startKafka(), create: async () => undefined },
   rabbitmq: {
     start: () => startRabbitmq({ virtualHosts, parentFolder: memoryFolder() }),
     async create(_server, name) {

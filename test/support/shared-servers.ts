@@ -25,6 +25,9 @@ export async function newDatabaseIn(encoding: string): Promise<string> {
 /** Returns the URL of an empty RabbitMQ virtual host that only the caller uses. */
 export const newVirtualHost = (): Promise<string> => requestUrl('rabbitmq')
 
+/** Returns the port of the shared Kafka broker. Each test must use its own names for topics, groups and clients. */
+export const sharedKafkaPort = async (): Promise<number> => Number(new URL(await requestUrl('kafka')).port)
+
 /**
  * Returns the SQL that creates a PostgreSQL role that must log in with a password. Roles are global to the server, so
  * choose a name that no other test uses.

@@ -2,17 +2,19 @@
  * Tracks the read position in each Kafka partition, and handles positions that no longer exist.
  *
  * A position has the form `topic id:offset:epoch`. A *gap* means that the next messages to read are missing from a
- * partition: its oldest messages were deleted, its end was truncated, or its topic was recreated.
+ * partition: its oldest messages were deleted, compaction has removed some, its end was truncated, or its topic was
+ * recreated. A batch that cannot be decoded is a gap too.
  *
  * A gap stops the reading from Kafka. To continue, an operator sets the option `passGap` to the digest of the position
- * at the gap. The option skips only gaps that are found at startup, and only while home still stores that position. So
+ * at the gap. The option skips only gaps that exist at startup, and only while home still stores that position. So
  * the option does not skip later gaps, even if it stays set.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 import type { LogEntry } from '../contract.ts'
 import type { Offset } from './fetch.ts'
-import { nameOf, type Partition } from './topics.ts'
+import type { PartitionOffset } from './group-offsets.ts'
+import { nameOf, noTopicId, type Partition } from './topics.ts'
 
 /** A placeholder offset that stands for the earliest offset that is available in the partition. */
 export const earliestOffset: Offset = Object.freeze({ offset: -1, epoch: -1 })
@@ -21,6 +23,8 @@ const namedMax = 3
 
 export interface Cursor {
   readonly lane: string
+  /** The topic id in positions and message ids. It stays the same if an upgrade of the brokers gives the topic its first id. */
+  readonly topicId: string
   partition: Partition
   from: Offset
   /** True until the first successful fetch from this Kafka partition since reading of the log started. */
@@ -41,9 +45,11 @@ export interface Gap {
   readonly description: string
   /** The offset at which reading can resume after the missing messages. */
   readonly resumeFrom: number
+  /** True if the gap may have existed when reading started. */
+  readonly isAtStart: boolean
 }
 
-export const positionOf = (topicId: string, { offset, epoch }: Offset): string => `${topicId}:${offset}:${epoch}`
+const positionOf = (topicId: string, { offset, epoch }: Offset): string => `${topicId}:${offset}:${epoch}`
 
 export class Cursors {
   /** The cursors of all partitions, in the order in which the next fetch serves them. */
@@ -58,9 +64,9 @@ export class Cursors {
   #token = ''
   #cachedStopError: HeadraceError | null = null
 
-  constructor(positions: ReadonlyMap<string, string>, passGap: string | undefined, onSkip: (description: string) => void) {
+  constructor(positions: ReadonlyMap<string, string>, passGap: readonly string[], onSkip: (description: string) => void) {
     this.#startPositions = new Map(positions)
-    this.#maySkipGaps = [...positions].some(([lane, position]) => tokenOf(lane, position) === passGap)
+    this.#maySkipGaps = [...positions].some(([lane, position]) => passGap.includes(tokenOf(lane, position)))
     this.#onSkip = onSkip
   }
 
@@ -77,12 +83,12 @@ export class Cursors {
 
   /**
    * Updates the read positions in a topic's partitions from a broker's current metadata. A partition that was added to
-   * a known topic is read from offset 0.
+   * a known topic is read from offset 0. `startOffsets` applies to a topic that has never been read.
    */
-  update(topic: string, partitions: readonly Partition[]): void {
+  update(topic: string, partitions: readonly Partition[], startOffsets?: ReadonlyMap<number, number>): void {
     const topicId = partitions[0]?.topicId ?? ''
     const known = [...this.#positions()].filter(([lane]) => lane.startsWith(`${topic}/`))
-    const isSame = known.some(([, position]) => position.startsWith(topicId))
+    const isSame = known.some(([, position]) => isInTopic(position, topicId))
     if (known.length > 0 && !isSame) {
       const sorted = [...known].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
       const ends = sorted.slice(0, namedMax).map(([lane, position]) => `${lane} from offset ${Math.max(0, offsetIn(position).offset)}`)
@@ -93,9 +99,12 @@ export class Cursors {
     for (const partition of partitions) {
       const lane = nameOf(partition)
       const cursor = this.all.get(lane)
-      if (cursor === undefined) this.#add(partition, isSame ? { offset: 0, epoch: -1 } : earliestOffset)
-      // Ignore older leader epochs, because a broker that is cut off from the cluster reports outdated leaders.
-      else if (partition.leaderEpoch >= cursor.partition.leaderEpoch) cursor.partition = partition
+      const offset = startOffsets?.get(partition.index) ?? (isSame ? 0 : earliestOffset.offset)
+      if (cursor === undefined) this.#add(partition, { offset, epoch: -1 })
+      // Ignore older leader epochs, because a broker that is cut off from the cluster reports outdated leaders. Without
+      // topic ids, a lower epoch may also mean that the topic was recreated.
+      else if (cursor.topicId === noTopicId || topicId === noTopicId || partition.leaderEpoch >= cursor.partition.leaderEpoch)
+        cursor.partition = partition
     }
   }
 
@@ -111,24 +120,24 @@ export class Cursors {
     }
   }
 
-  /**
-   * Moves the read position in a Kafka partition to a new offset. The new position is reported by appending an entry
-   * without a message to `entries`, the list of log entries read so far. No entry is needed if the last entry already
-   * has that position.
-   */
-  move(cursor: Cursor, to: Offset): void {
-    const { lane, partition } = cursor
-    const position = positionOf(partition.topicId, to)
-    const isRecorded =
-      to.offset === cursor.from.offset || (this.entries.at(-1)?.lane === lane && this.entries.at(-1)?.position === position)
-    if (!isRecorded) this.entries.push({ lane, position, message: null })
+  /** Moves the read position in a Kafka partition, and appends the entry with which home stores the new position. */
+  move(cursor: Cursor, to: Offset, message: LogEntry['message'] = null): void {
+    this.entries.push({ lane: cursor.lane, position: positionOf(cursor.topicId, to), message })
     cursor.from = to
   }
 
-  handleGap(cursor: Cursor, { description, resumeFrom }: Gap): void {
-    if (!this.#skipOrRecordGap([cursor.lane, positionOf(cursor.partition.topicId, cursor.from)], description, cursor.isAtStart)) return
-    cursor.from = earliestOffset
+  handleGap(cursor: Cursor, { description, resumeFrom, isAtStart }: Gap): void {
+    if (!this.#skipOrRecordGap([cursor.lane, positionOf(cursor.topicId, cursor.from)], description, isAtStart)) return
     this.move(cursor, { offset: resumeFrom, epoch: -1 })
+  }
+
+  /** Returns the offsets that the given positions stand for, in the partitions that are being read. */
+  offsetsIn(positions: ReadonlyMap<string, string>): PartitionOffset[] {
+    return [...this.all.values()].flatMap(({ lane, topicId, partition: { topic, index } }) => {
+      const position = positions.get(lane) ?? ''
+      const { offset } = offsetIn(position)
+      return position.startsWith(topicId) && offset >= 0 ? [{ topic, index, offset }] : []
+    })
   }
 
   #skipOrRecordGap([lane, position]: readonly [string, string], description: string, isAtStart: boolean): boolean {
@@ -144,10 +153,11 @@ export class Cursors {
   #add(partition: Partition, defaultOffset: Offset): void {
     const lane = nameOf(partition)
     const stored = this.#startPositions.get(lane)
-    const isStored = stored?.startsWith(partition.topicId) === true
+    const isStored = stored !== undefined && isInTopic(stored, partition.topicId)
     const from = isStored ? offsetIn(stored) : defaultOffset
     this.all.set(lane, {
       lane,
+      topicId: isStored ? stored.slice(0, noTopicId.length) : partition.topicId,
       partition,
       from,
       isAtStart: true,
@@ -163,7 +173,7 @@ export class Cursors {
   /** Returns the read position in each Kafka partition that home will store once all fetched entries are committed. */
   #positions(): Map<string, string> {
     const positions = new Map(this.#startPositions)
-    for (const { lane, partition, from } of this.all.values()) positions.set(lane, positionOf(partition.topicId, from))
+    for (const { lane, topicId, from } of this.all.values()) positions.set(lane, positionOf(topicId, from))
     return positions
   }
 
@@ -178,6 +188,10 @@ export class Cursors {
     )
   }
 }
+
+/** Without both ids, a recreated topic cannot be told from the old one. */
+const isInTopic = (position: string, topicId: string): boolean =>
+  position.startsWith(topicId) || position.startsWith(noTopicId) || topicId === noTopicId
 
 function offsetIn(position: string): Offset {
   const [, offset, epoch] = position.split(':')

@@ -1,15 +1,19 @@
-/** Sends one Fetch request to a partition leader, and returns only the committed records (the isolation level `read_committed`). */
-import type { fetchV13, KafkaRecord } from '@platformatic/kafka'
+/**
+ * Sends one Fetch request to a partition leader. The response is parsed here, because the client library would
+ * decompress and decode all records at once. A compressed response can hold a hundred thousand records.
+ */
+import type { Reader } from '@platformatic/kafka'
+import type { BrokerApi } from '../../connections/kafka/api.ts'
 import type { Session } from '../../connections/kafka/cluster.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
-import { leaderOf, type Partition } from './topics.ts'
+import { leaderOf, noTopicId, type Partition } from './topics.ts'
 
 /** The size limit of one fetch response. The broker always returns the first record batch completely, even if that batch is larger. */
 const fetchBytesMax = 256 * 1024
 const readCommitted = 1
-/** Flags in the attributes field of a Kafka record batch. */
-const transactionalBit = 1 << 4
-const controlBit = 1 << 5
+/** The version of Fetch that introduced each feature. */
+const since = { logStartOffset: 5, sessions: 7, readReplica: 11, taggedFields: 12, topicIds: 13 }
+const divergingEpochTag = 0
 
 /** A position in a Kafka partition. */
 export interface Offset {
@@ -21,13 +25,17 @@ export interface Offset {
   readonly epoch: number
 }
 
+interface FetchRequest {
+  readonly partition: Partition
+  readonly from: Offset
+}
+
 export interface FetchResult {
   /** The Kafka error code, or 0 on success. After an error, the other fields are not valid. */
   readonly errorCode: number | undefined
-  /** The records at or after the requested offset. Each record has the leader epoch of the batch that contains it. */
-  readonly records: readonly (Offset & { readonly record: KafkaRecord })[]
-  /** The offset at which the next fetch begins. It also skips aborted messages and transaction markers. */
-  readonly next: Offset
+  /** The record batches as Kafka stores them, for `records.ts`. The last batch may be cut off. */
+  readonly batches: Buffer
+  readonly aborted: readonly { readonly producerId: bigint; readonly firstOffset: bigint }[]
   /**
    * `end` is the offset after the last message (the high watermark). `stable` is the offset after the last message that
    * may be read (the last stable offset).
@@ -45,12 +53,25 @@ export interface FetchResult {
  * Fetches records from partitions that all have the same leader. The broker serves the partitions in the order of
  * `requests`. It waits up to `waitMs` if no partition has new records.
  */
-export async function fetchFrom(
-  session: Session,
-  requests: readonly { readonly partition: Partition; readonly from: Offset }[],
-  waitMs: number,
-): Promise<FetchResult[]> {
-  const topics = [...groupBy(requests, ({ partition }) => partition.topicId)].map(([topicId, own]) => ({
+export async function fetchFrom(session: Session, requests: readonly FetchRequest[], waitMs: number): Promise<FetchResult[]> {
+  const leader = leaderOf(requests[0]?.partition as Partition)
+  for (;;) {
+    const { throttleTimeMs, errorCode, results } = await session.call(leader, (api) => send(api, requests, waitMs))
+    // A broker sends an empty response to a client that exceeds its quota. The next call first waits as long as the broker demands.
+    if (throttleTimeMs > 0 && errorCode === 0 && results.size === 0) continue
+    const missing = { errorCode: errorCode || undefined, batches: Buffer.alloc(0), aborted: [], end: -1, stable: -1, divergesAt: null }
+    return requests.map(
+      ({ partition: { topic, topicId, index } }) => results.get(`${topicId}/${index}`) ?? results.get(`${topic}/${index}`) ?? missing,
+    )
+  }
+}
+
+function send(api: BrokerApi, requests: readonly FetchRequest[], waitMs: number): Promise<FetchResponse> {
+  const hasTopicIds = requests.every(({ partition }) => partition.topicId !== noTopicId)
+  const codec = api.codec('fetch', hasTopicIds ? undefined : since.topicIds - 1)
+  const { key, version } = codec.api
+  const byTopic = groupBy(requests, ({ partition }) => (version >= since.topicIds ? partition.topicId : partition.topic))
+  const topics = [...byTopic].map(([topicId, own]) => ({
     topicId,
     partitions: own.map(({ partition, from }) => ({
       partition: partition.index,
@@ -60,52 +81,44 @@ export async function fetchFrom(
       partitionMaxBytes: fetchBytesMax,
     })),
   }))
-  const response = await session.call(leaderOf(requests[0]?.partition as Partition), (client, connection) =>
-    client.fetchV13.api.async(connection, waitMs, 1, fetchBytesMax, readCommitted, 0, -1, topics, [], ''),
-  )
-  const found = new Map(
-    response.responses.flatMap(({ topicId, partitions }) => partitions.map((each) => [`${topicId}/${each.partitionIndex}`, each])),
-  )
-  return requests.map(({ partition, from }) => {
-    const partitionResponse = found.get(`${partition.topicId}/${partition.index}`)
-    const differsFrom = Number(partitionResponse?.divergingEpoch?.endOffset ?? -1)
-    return {
-      errorCode: response.errorCode || partitionResponse?.errorCode,
-      ...committedRecordsOf(partitionResponse ?? { abortedTransactions: null }, from),
-      end: Number(partitionResponse?.highWatermark),
-      stable: Number(partitionResponse?.lastStableOffset),
-      divergesAt: differsFrom < 0 ? null : differsFrom,
-    }
-  })
+  const request = () => codec.createRequest(waitMs, 1, fetchBytesMax, readCommitted, 0, -1, topics, [], '')
+  const isTagged = version >= since.taggedFields
+  return api.client.createAPI<[], FetchResponse>(key, version, request, parseResponse, isTagged, isTagged).async(api.connection)
 }
 
-/**
- * Extracts the committed records from a fetch response. An aborted transaction extends from the first offset that the
- * response lists for it to the next transaction marker of the same producer (KIP-98).
- */
-export function committedRecordsOf(
-  { records: batches, abortedTransactions }: Pick<fetchV13.FetchResponsePartition, 'records' | 'abortedTransactions'>,
-  from: Offset,
-): Pick<FetchResult, 'records' | 'next'> {
-  const upcomingAborts = (abortedTransactions ?? []).toSorted((a, b) => Number(b.firstOffset - a.firstOffset))
-  const abortedProducers = new Set<bigint>()
-  const records: FetchResult['records'][number][] = []
-  let next = from
-  for (const batch of batches ?? []) {
-    const { attributes, producerId, partitionLeaderEpoch: epoch } = batch
-    const first = Number(batch.firstOffset)
-    const last = first + batch.lastOffsetDelta
-    for (let due = upcomingAborts.at(-1); due !== undefined && due.firstOffset <= last; due = upcomingAborts.at(-1)) {
-      abortedProducers.add(due.producerId)
-      upcomingAborts.pop()
-    }
-    if ((attributes & controlBit) !== 0) abortedProducers.delete(producerId)
-    else if ((attributes & transactionalBit) === 0 || !abortedProducers.has(producerId))
-      for (const record of batch.records) {
-        const offset = first + record.offsetDelta
-        if (offset >= from.offset) records.push({ offset, epoch, record })
-      }
-    if (last >= next.offset) next = { offset: last + 1, epoch }
+interface FetchResponse {
+  readonly throttleTimeMs: number
+  readonly errorCode: number
+  /** The key is the id or the name of the topic, a slash, and the index of the partition. */
+  readonly results: ReadonlyMap<string, FetchResult>
+}
+
+function parseResponse(_correlationId: number, _key: number, version: number, reader: Reader): FetchResponse {
+  const isTagged = version >= since.taggedFields
+  const throttleTimeMs = reader.readInt32()
+  const [errorCode] = version >= since.sessions ? [reader.readInt16(), reader.readInt32()] : [0]
+  const readTopic = () => {
+    const topic = version >= since.topicIds ? reader.readUUID() : reader.readString(isTagged)
+    return reader.readArray(() => [`${topic}/${reader.readInt32()}`, parseResult(reader, version)] as const, isTagged, false)
   }
-  return { records, next }
+  return { throttleTimeMs, errorCode, results: new Map(reader.readArray(readTopic, isTagged, isTagged).flat()) }
+}
+
+function parseResult(reader: Reader, version: number): FetchResult {
+  const isTagged = version >= since.taggedFields
+  const errorCode = reader.readInt16()
+  const end = Number(reader.readInt64())
+  const stable = Number(reader.readInt64())
+  if (version >= since.logStartOffset) reader.readInt64()
+  const aborted = reader.readArray(() => ({ producerId: reader.readInt64(), firstOffset: reader.readInt64() }), isTagged, isTagged)
+  if (version >= since.readReplica) reader.readInt32()
+  const batches = reader.readBytes(isTagged)
+  let divergesAt = -1
+  for (let tags = isTagged ? reader.readUnsignedVarInt() : 0; tags > 0; tags--) {
+    const [tag, size] = [reader.readUnsignedVarInt(), reader.readUnsignedVarInt()]
+    // The field has the epoch in four bytes, and then the offset.
+    if (tag === divergingEpochTag) divergesAt = Number(reader.peekInt64(reader.position + 4))
+    reader.skip(size)
+  }
+  return { errorCode, batches, aborted, end, stable, divergesAt: divergesAt < 0 ? null : divergesAt }
 }

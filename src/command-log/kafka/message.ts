@@ -1,8 +1,9 @@
 /** Converts a Kafka record to a `LogMessage`. */
 import type { KafkaRecord } from '@platformatic/kafka'
+import { digestOf } from '../../std/hash.ts'
 import { commandHeaders, type LogMessage } from '../contract.ts'
-import type { Offset } from './fetch.ts'
-import { nameOf, type Partition } from './topics.ts'
+import type { RecordSpan } from './records.ts'
+import { nameOf, noTopicId, type Partition } from './topics.ts'
 
 /** Maps the header names that CloudEvents uses on Kafka to Headrace's header names. */
 const aliases: ReadonlyMap<string, string> = new Map([
@@ -14,17 +15,20 @@ const aliases: ReadonlyMap<string, string> = new Map([
  * Returns a function that converts the records of one partition to messages. If `command` is not null, every message is
  * treated as that command, regardless of its headers.
  */
-export function messageConverter(partition: Partition, command: string | null): (at: Offset, record: KafkaRecord) => LogMessage {
+export function messageConverter(partition: Partition, command: string | null): (span: RecordSpan) => LogMessage {
   const { topic, topicId, index } = partition
-  const prefix = `${Buffer.from(topicId.replaceAll('-', ''), 'hex').toString('base64url')}.${index}`
+  const hasId = topicId !== noTopicId
+  const prefix = `${hasId ? Buffer.from(topicId.replaceAll('-', ''), 'hex').toString('base64url') : digestOf(topic)}.${index}`
   const name = nameOf(partition)
-  return ({ offset, epoch }, { key, value, headers: rawHeaders }) => {
+  return ({ next, batchTime, record: { key, value, timestampDelta, headers: rawHeaders } }) => {
+    const offset = next.offset - 1
     const headers = headersOf(rawHeaders)
     if (command !== null) headers['type'] = command
-    // The id includes the leader epoch, because Kafka reuses offsets after a partition was truncated.
+    // The id includes the leader epoch, because Kafka reuses offsets after a partition was truncated. Without a
+    // topic id, it includes the time of the record instead, which also differs after the topic was recreated.
     return {
       topic,
-      id: `${prefix}.${offset}.${epoch}`,
+      id: `${prefix}.${offset}.${hasId ? next.epoch : batchTime + timestampDelta}`,
       place: `offset ${offset} of ${name}`,
       key: key?.toString() ?? '',
       headers,
@@ -32,6 +36,9 @@ export function messageConverter(partition: Partition, command: string | null): 
     }
   }
 }
+
+export const allHeadersOf = ({ headers }: KafkaRecord): Record<string, string> =>
+  Object.fromEntries(headers.map(([name, value]) => [name?.toString() ?? '', value?.toString() ?? '']))
 
 /** Extracts the command headers from a record. If a header name occurs several times, the last value wins, as in Kafka's own clients. */
 function headersOf(rawHeaders: KafkaRecord['headers']): Record<string, string> {

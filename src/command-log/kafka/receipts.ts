@@ -9,12 +9,12 @@
 import type { Session } from '../../connections/kafka/cluster.ts'
 import { codes } from '../../connections/kafka/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { retry, isRetryable } from '../../std/async/retry.ts'
 import { type FetchResult, fetchFrom } from './fetch.ts'
+import { spansOf } from './records.ts'
 import { describeTopics, offsetsOf, type Partition, partitionsIn, readAction } from './topics.ts'
 
-/** Use small segments, because Kafka compacts only closed segments. */
-const settings = { 'cleanup.policy': 'compact', 'segment.bytes': String(16 * 1024 ** 2) }
+/** Use small segments, because Kafka compacts only closed segments. Confluent Cloud refuses less than 50 MiB. */
+const settings = { 'cleanup.policy': 'compact', 'segment.bytes': String(50 * 1024 ** 2) }
 /**
  * The search for a receipt first reads the last `firstSpan` offsets. Each further step goes backwards, and reads
  * `spanFactor` times as many offsets as the step before.
@@ -28,17 +28,18 @@ export const receiptTopic = (app: string): string => `${app}.receipts`
 export async function makeReceiptTopic(session: Session, name: string, replicas: number): Promise<Partition> {
   const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
   const topic = { name, numPartitions: 1, replicationFactor: replicas, assignments: [], configs }
-  const { topics } = await session.callAny((client, connection) =>
-    client.createTopicsV7.api.async(connection, [topic], session.cluster.timeoutMs, false),
+  const [result] = (await session.callController((api) => api.send('createTopics', [topic], session.cluster.timeoutMs, false))).topics
+  if (result?.errorCode !== 0 && result?.errorCode !== codes.topicExists) {
+    const operation = { description: `create the topic '${name}'`, privileges: 'Create on the topic' }
+    const { code, message, details } = session.refusal(result?.errorCode, operation, result?.errorMessage)
+    const command = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1 --config cleanup.policy=compact`
+    throw new HeadraceError(code, `${message} You can also create the topic yourself: ${command}`, { details: { ...details } })
+  }
+  const describe = async (): Promise<Partition> => partitionsIn(await describeTopics(session, [name]), name)[0] as Partition
+  return session.retry(
+    () => session.retry(describe),
+    (error) => HeadraceError.is(error) && error.code === 'topic-unknown',
   )
-  const manualCommand = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1${configs.map((each) => ` --config ${each.name}=${each.value}`).join('')}`
-  if (topics[0]?.errorCode !== codes.topicExists)
-    session.check(topics[0]?.errorCode, {
-      description: `create the topic '${name}'`,
-      privileges: `Create on the topic, or create the topic yourself: ${manualCommand}`,
-    })
-  const isTopicUnknown = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
-  return retryCall(session, async () => partitionsIn(await describeTopics(session, [name]), name)[0] as Partition, isTopicUnknown)
 }
 
 /**
@@ -51,8 +52,7 @@ export async function lastReceipt(session: Session, partition: Partition, key: s
     if (typeof found !== 'number') throw found
     return found
   }
-  const isRetryableKafkaError = (error: unknown): boolean => isRetryable(error) && error.details?.['kafka'] !== undefined
-  const end = await retryCall(session, () => offset('end'), isRetryableKafkaError)
+  const end = await session.retry(() => offset('end'))
   const openTransactionError = new HeadraceError(
     'engine-unavailable',
     `An open transaction in the topic '${partition.topic}' hides the latest receipts. If the problem persists, find the transaction with kafka-transactions.sh find-hanging.`,
@@ -60,7 +60,7 @@ export async function lastReceipt(session: Session, partition: Partition, key: s
   const checkStable = async (): Promise<void> => {
     if ((await offset('stable')) < end) throw openTransactionError
   }
-  await retryCall(session, checkStable, (error) => error === openTransactionError)
+  await session.retry(checkStable, (error) => error === openTransactionError)
   const first = await offset('first')
   for (let to = end, span = firstSpan; to > first; to -= span, span *= spanFactor) {
     const found = await lastBetween(session, partition, Buffer.from(key), Math.max(first, to - span), to)
@@ -80,16 +80,15 @@ async function lastBetween(
   for (let offset = start; offset < end; ) {
     const [fetched] = (await fetchFrom(session, [{ partition, from: { offset, epoch: -1 } }], 0)) as [FetchResult]
     session.check(fetched.errorCode, readAction(partition.topic))
-    for (const { record } of fetched.records) if (record.key?.equals(key) === true) found = record.value
+    let next = offset
+    for (const span of spansOf(session.client, fetched, offset)) {
+      if (span.kind === 'record' && span.record.key?.equals(key) === true) found = span.record.value
+      next = span.next.offset
+    }
     // An empty fetch means that no records remain in the range of offsets being searched. The exception is a new Kafka partition
     // leader that does not know yet what its followers have replicated. That case is treated as an error.
-    if (fetched.next.offset === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, readAction(partition.topic))
-    offset = fetched.next.offset === offset ? end : fetched.next.offset
+    if (next === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, readAction(partition.topic))
+    offset = next === offset ? end : next
   }
   return found
-}
-
-/** Retries a call after transient errors, for at most the timeout of one request. */
-export function retryCall<T>(session: Session, call: () => Promise<T>, shouldRetry: (error: unknown) => boolean): Promise<T> {
-  return retry(call, { shouldRetry, signal: session.lifetime.signal, maxElapsedMs: session.cluster.timeoutMs, baseMs: 2, maxMs: 100 })
 }

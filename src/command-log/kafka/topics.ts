@@ -16,6 +16,9 @@ export interface Partition {
   readonly replicas: number
 }
 
+/** The id of all topics on a broker that has no topic ids. */
+export const noTopicId = '00000000-0000-0000-0000-000000000000'
+
 /** The resource type of a topic in DescribeConfigs. */
 const topicResource = 2
 
@@ -28,9 +31,9 @@ export const readAction = (topic: string): Operation => ({ description: `read th
  * a topic, even if the broker allows automatic creation.
  */
 export async function describeTopics(session: Session, names: readonly string[]): Promise<Map<string, Partition[] | HeadraceError>> {
-  const response = await session.callAny((client, connection) => client.metadataV12.api.async(connection, [...names], false, false))
+  const response = await session.callAny((api) => api.send('metadata', [...names], false, false))
   const brokers = new Map(response.brokers.map(({ nodeId, host, port }) => [nodeId, { host, port }]))
-  session.cluster.updateBrokers([...brokers.values()])
+  session.cluster.updateBrokers([...brokers.values()], brokers.get(response.controllerId))
   const partitionsOf = (topic: string): Partition[] | HeadraceError => {
     const found = response.topics.find(({ name }) => name === topic)
     if (found?.errorCode === codes.unknownTopic) return topicMissingError(topic)
@@ -66,6 +69,7 @@ export const noLeaderError = (partition: Partition): HeadraceError =>
   new HeadraceError(
     'engine-unavailable',
     `The partition ${nameOf(partition)} of Kafka has no leader: too many of its brokers are unavailable.`,
+    { details: { kafka: 'LEADER_NOT_AVAILABLE' } },
   )
 
 export function leaderOf(partition: Partition): Broker {
@@ -82,21 +86,20 @@ const offsetBoundaries = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as
 
 /**
  * Returns the first, end or last stable offset (as selected by `boundary`) of each Kafka partition, or an error for a
- * partition whose lookup failed. All partitions must have the same leader.
+ * partition whose lookup failed. All partitions must have the same leader. For a time, returns the offset of the first
+ * committed message from that time on, or -1 if there is none.
  */
 export async function offsetsOf(
   session: Session,
   partitions: readonly Partition[],
-  boundary: keyof typeof offsetBoundaries,
+  boundary: keyof typeof offsetBoundaries | number,
 ): Promise<(number | HeadraceError)[]> {
-  const [timestamp, isolation] = offsetBoundaries[boundary]
+  const [timestamp, isolation] = typeof boundary === 'number' ? [BigInt(boundary), 1] : offsetBoundaries[boundary]
   const topics = [...groupBy(partitions, ({ topic }) => topic)].map(([name, topicPartitions]) => ({
     name,
     partitions: topicPartitions.map(({ index, leaderEpoch }) => ({ partitionIndex: index, currentLeaderEpoch: leaderEpoch, timestamp })),
   }))
-  const response = await session.call(leaderOf(partitions[0] as Partition), (client, connection) =>
-    client.listOffsetsV7.api.async(connection, -1, isolation, topics),
-  )
+  const response = await session.call(leaderOf(partitions[0] as Partition), (api) => api.send('listOffsets', -1, isolation, topics))
   return partitions.map(({ topic, index }) => {
     const found = response.topics.find(({ name }) => name === topic)?.partitions.find(({ partitionIndex }) => partitionIndex === index)
     return found?.errorCode === 0 ? Number(found.offset) : session.refusal(found?.errorCode, readAction(topic))
@@ -105,20 +108,26 @@ export async function offsetsOf(
 
 /**
  * Throws 'topic-invalid' if one of the topics is compacted. Returns the topics that could not be checked, because the
- * Kafka user may not read their configuration.
+ * Kafka user may not read their configuration, or because the service does not show it.
  */
 export async function refuseCompacted(session: Session, names: readonly string[]): Promise<string[]> {
   const resources = names.map((resourceName) => ({ resourceType: topicResource, resourceName, configurationKeys: ['cleanup.policy'] }))
-  const { results } = await session.callAny((client, connection) =>
-    client.describeConfigsV4.api.async(connection, resources as never, false, false),
+  const response = await session.callAny(async (api) =>
+    api.offers('describeConfigs') ? api.send('describeConfigs', resources as never, false, false) : null,
   )
-  for (const { resourceName: topic, errorCode, configs } of results) {
+  if (response === null) return [...names]
+  const { results } = response
+  for (const { resourceName: topic, errorCode, errorMessage, configs } of results) {
     if (errorCode === codes.topicNotAllowed) continue
-    session.check(errorCode, { description: `show the settings of the topic '${topic}'`, privileges: 'DescribeConfigs on the topic' })
+    session.check(
+      errorCode,
+      { description: `show the settings of the topic '${topic}'`, privileges: 'DescribeConfigs on the topic' },
+      errorMessage,
+    )
     if (configs.some(({ name, value }) => name === 'cleanup.policy' && value?.includes('compact')))
       throw new HeadraceError(
         'topic-invalid',
-        `The topic '${topic}' of Kafka is compacted: it would delete all but the last command of each key. Set its cleanup.policy to delete.`,
+        `The topic '${topic}' of Kafka is compacted: it would delete all but the last command of each key. Set its cleanup.policy to delete. Headrace then reports any unread commands that Kafka has already removed.`,
         { details: { topic } },
       )
   }

@@ -9,11 +9,11 @@
  * A request whose effect is unknown is never retried. After such a failure, the next writer reads the receipt to learn
  * whether the page was published.
  *
- * AddPartitionsToTxn is sent in version 3, because later versions are meant for brokers and require the ClusterAction
- * permission.
+ * Under a quota, a throttle time can be longer than the transaction timeout. So the writer waits before a transaction
+ * begins, and takes only pages that need one Produce request for each leader.
  */
-import type { MessageRecord, NumericMap } from '@platformatic/kafka'
-import type { Session } from '../../connections/kafka/cluster.ts'
+import type { MessageRecord, NumericMap, produceV9 } from '@platformatic/kafka'
+import { coordinatorConnection, type Session } from '../../connections/kafka/cluster.ts'
 import { type Operation, codes } from '../../connections/kafka/errors.ts'
 import { formatAddress } from '../../std/net/address.ts'
 import type { Broker } from '../../connections/kafka/url.ts'
@@ -22,11 +22,13 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { partitionHash } from '../../std/hash.ts'
 import type { LogEvent, LogWriter, WriterOptions } from '../contract.ts'
-import { lastReceipt, makeReceiptTopic, retryCall, receiptTopic } from './receipts.ts'
+import { findCoordinator } from './coordinator.ts'
+import { encodeEvent } from './hooks.ts'
+import type { KafkaSettings } from './settings.ts'
+import { lastReceipt, makeReceiptTopic, receiptTopic } from './receipts.ts'
 import { describeTopics, leaderOf, nameOf, type Partition, partitionsIn } from './topics.ts'
 
-/** Kafka protocol constants: the key type for FindCoordinator, and the `acks` value for Produce. */
-const transactionKeyType = 1
+/** The `acks` value for Produce. */
 const allReplicas = -1
 /** The transaction timeout, as a multiple of the request timeout. The broker aborts a transaction that takes longer. */
 const transactionCalls = 3
@@ -47,11 +49,18 @@ const coordinatorBusyErrors: readonly unknown[] = ['CONCURRENT_TRANSACTIONS', 'C
 const coordinatorMovingErrors: readonly unknown[] = [...coordinatorBusyErrors, 'COORDINATOR_NOT_AVAILABLE', 'NOT_COORDINATOR']
 const isOneOf = (ids: readonly unknown[]) => (error: unknown) => HeadraceError.is(error) && ids.includes(error.details?.['kafka'])
 
+export interface KafkaWriterOptions extends WriterOptions, Pick<KafkaSettings, 'encode' | 'compression'> {
+  /** The lowered size limits of record batches, by topic. The next writer of the topic starts with the same limit. */
+  readonly batchLimits: Map<string, number>
+}
+
 interface Producer {
   readonly transactionalId: string
   readonly producerId: bigint
   readonly producerEpoch: number
 }
+
+type EncodedEvent = Omit<LogEvent, 'body'> & { readonly body: string | Buffer }
 
 interface OutgoingRecord {
   /** The id of the event, or null if this record is the receipt. */
@@ -69,6 +78,7 @@ interface PartitionRecords {
 export class KafkaWriter implements LogWriter {
   readonly receipt: string | null
   readonly #session: Session
+  readonly #options: KafkaWriterOptions
   readonly #topic: string
   readonly #receiptKey: string
   readonly #coordinator: Broker
@@ -78,9 +88,9 @@ export class KafkaWriter implements LogWriter {
   #partitions: readonly Partition[]
   #receipts: Partition
   #refreshedAt = performance.now()
-  #batchBytesMax = batchBytesMax
 
-  static async open(session: Session, { app, topic, partition }: WriterOptions): Promise<KafkaWriter> {
+  static async open(session: Session, options: KafkaWriterOptions): Promise<KafkaWriter> {
+    const { app, topic, partition } = options
     // A topic name cannot contain '#', so the name of a writer is unique.
     const name = partition === undefined ? topic : `${topic}#${partition}`
     const receiptTopicName = receiptTopic(app)
@@ -91,50 +101,76 @@ export class KafkaWriter implements LogWriter {
       HeadraceError.is(found) && found.code === 'topic-unknown'
         ? await makeReceiptTopic(session, receiptTopicName, partitions[0]?.replicas ?? 1)
         : (partitionsIn(described, receiptTopicName)[0] as Partition)
-    const [coordinator, producer] = await retryCall(session, () => fence(session, `${app}.${name}`), isOneOf(coordinatorMovingErrors))
+    const [coordinator, producer] = await session.retry(() => fence(session, `${app}.${name}`), isOneOf(coordinatorMovingErrors))
     return new KafkaWriter(
       session,
-      { topic, name, partitions, receipts, coordinator, producer },
+      options,
+      { name, partitions, receipts, coordinator, producer },
       await lastReceipt(session, receipts, name),
     )
   }
 
   private constructor(
     session: Session,
-    found: { topic: string; name: string; partitions: Partition[]; receipts: Partition; coordinator: Broker; producer: Producer },
+    options: KafkaWriterOptions,
+    found: { name: string; partitions: Partition[]; receipts: Partition; coordinator: Broker; producer: Producer },
     receipt: string | null,
   ) {
     this.receipt = receipt
     this.#session = session
-    this.#topic = found.topic
+    this.#options = options
+    this.#topic = options.topic
     this.#receiptKey = found.name
     this.#partitions = found.partitions
     this.#receipts = found.receipts
     this.#coordinator = found.coordinator
     this.#producer = found.producer
     this.#operation = {
-      description: `publish to the topic '${found.topic}'`,
+      description: `publish to the topic '${options.topic}'`,
       privileges: `Write on the topic, and on '${found.receipts.topic}'`,
     }
     this.#sequences = new session.client.NumericMap()
   }
 
+  get #batchBytesMax(): number {
+    return this.#options.batchLimits.get(this.#topic) ?? batchBytesMax
+  }
+
+  /** Half of a batch leaves room in case `encode` makes the events larger. */
+  get pageBytesMax(): number | undefined {
+    return this.#session.cluster.isQuotaActive ? this.#batchBytesMax / 2 : undefined
+  }
+
   async publish(events: readonly LogEvent[], receipt: string): Promise<void> {
+    const encoded = await this.#encode(events)
+    await this.#session.waitOutThrottles()
     if (performance.now() - this.#refreshedAt > metadataRefreshMs) await this.#refreshMetadata()
-    const partitionRecords = this.#groupByPartition(events, receipt)
+    const partitionRecords = this.#groupByPartition(encoded, receipt)
     const byLeader = groupBy(partitionRecords, ({ partition }) => formatAddress(leaderOf(partition)))
-    await retryCall(this.#session, () => this.#addPartitionsToTransaction(partitionRecords), isOneOf(coordinatorBusyErrors))
+    await this.#session.retry(() => this.#addPartitionsToTransaction(partitionRecords), isOneOf(coordinatorBusyErrors))
     await Promise.all([...byLeader.values()].map((leaderRecords) => this.#produce(leaderRecords)))
     crashPoint('log.before-page')
     const { transactionalId, producerId, producerEpoch } = this.#producer
-    const { errorCode } = await this.#session.call(this.#coordinator, (client, connection) =>
-      client.endTxnV3.api.async(connection, transactionalId, producerId, producerEpoch, true),
+    const { errorCode } = await this.#session.call(
+      this.#coordinator,
+      (api) => api.send('endTxn', transactionalId, producerId, producerEpoch, true),
+      coordinatorConnection,
     )
     this.#session.check(errorCode, this.#operation)
   }
 
   async close(): Promise<void> {
     this.#session.close()
+  }
+
+  async #encode(events: readonly LogEvent[]): Promise<readonly EncodedEvent[]> {
+    const { encode } = this.#options
+    if (encode === undefined) return events
+    const { lifetime, cluster } = this.#session
+    const encoded: EncodedEvent[] = []
+    for (const event of events)
+      encoded.push({ ...event, body: await lifetime.untilClosed(encodeEvent(encode, this.#topic, event, cluster.timeoutMs)) })
+    return encoded
   }
 
   async #refreshMetadata(): Promise<void> {
@@ -145,7 +181,7 @@ export class KafkaWriter implements LogWriter {
   }
 
   /** Groups the events by partition, and adds the receipt. Each key goes to the same partition that Kafka's Java producer would choose. */
-  #groupByPartition(events: readonly LogEvent[], receipt: string): PartitionRecords[] {
+  #groupByPartition(events: readonly EncodedEvent[], receipt: string): PartitionRecords[] {
     const partitionRecords = [...groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
       const partition = this.#partitions[index] as Partition
       return {
@@ -164,8 +200,10 @@ export class KafkaWriter implements LogWriter {
       name,
       partitions: own.map(({ partition }) => partition.index),
     }))
-    const { resultsByTransaction } = await this.#session.call(this.#coordinator, (client, connection) =>
-      client.addPartitionsToTxnV3.api.async(connection, [{ ...this.#producer, verifyOnly: false, topics }]),
+    const { resultsByTransaction } = await this.#session.call(
+      this.#coordinator,
+      (api) => api.send('addPartitionsToTxn', [{ ...this.#producer, verifyOnly: false, topics }]),
+      coordinatorConnection,
     )
     const results = resultsByTransaction.flatMap(({ topicResults }) => topicResults.flatMap(({ resultsByPartition }) => resultsByPartition))
     const failures = results.map(({ partitionErrorCode }) => partitionErrorCode).filter((code) => code !== 0)
@@ -178,14 +216,14 @@ export class KafkaWriter implements LogWriter {
    * the broker refuses because of its content does not use up any of the producer's sequence numbers.
    */
   async #produce(partitionRecords: readonly PartitionRecords[]): Promise<void> {
-    const options = { ...this.#producer, sequences: this.#sequences, partitionLeaderEpoch: -1 }
+    const options = { ...this.#producer, sequences: this.#sequences, partitionLeaderEpoch: -1, compression: this.#options.compression }
     // Use a wait shorter than the request timeout, so that the broker can report missing replicas before the request times out.
     const waitMs = Math.ceil(this.#session.cluster.timeoutMs * 0.8)
     for (let left = partitionRecords; left.length > 0; left = left.filter(({ outgoing }) => outgoing.length > 0)) {
       const batches = left.map(({ outgoing }) => firstBatchOf(outgoing, this.#batchBytesMax))
       const records = batches.flat().map(({ record }) => record)
-      const response = await this.#session.call(leaderOf(left[0]?.partition as Partition), (client, connection) =>
-        client.produceV9.api.async(connection, allReplicas, waitMs, records, options),
+      const response = await this.#session.call(leaderOf(left[0]?.partition as Partition), (api) =>
+        api.send('produce', allReplicas, waitMs, records, options),
       )
       const responses = typeof response === 'boolean' ? [] : response.responses
       const responsesByPartition = new Map(
@@ -195,30 +233,35 @@ export class KafkaWriter implements LogWriter {
         this.#handleProduceResult(
           forPartition,
           batches[index] as OutgoingRecord[],
-          responsesByPartition.get(nameOf(forPartition.partition))?.errorCode,
+          responsesByPartition.get(nameOf(forPartition.partition)),
         )
     }
   }
 
-  #handleProduceResult({ partition, outgoing }: PartitionRecords, batch: readonly OutgoingRecord[], errorCode: number | undefined): void {
+  #handleProduceResult(
+    { partition, outgoing }: PartitionRecords,
+    batch: readonly OutgoingRecord[],
+    result: produceV9.ProduceResponsePartition | undefined,
+  ): void {
+    const errorCode = result?.errorCode
+    const explanation = result?.recordErrors[0]?.batchIndexErrorMessage ?? result?.errorMessage
+    const { batchLimits } = this.#options
     const isTooLarge = errorCode === codes.messageTooLarge || errorCode === codes.recordListTooLarge
     const { id, bytes } = batch[0] as OutgoingRecord
     if (id !== null && (isTooLarge || errorCode === codes.invalidRecord)) {
+      if (batch.length > 1) {
+        batchLimits.set(this.#topic, Math.min(this.#batchBytesMax, batch.reduce((sum, each) => sum + each.bytes, 0) / 2))
+        return
+      }
+      // One event was the cause, so the other events do not need small batches.
+      batchLimits.delete(this.#topic)
       const why = isTooLarge
-        ? `its ${bytes} bytes exceed the topic's max.message.bytes`
-        : 'a compacted topic needs a key, or a check has failed'
-      if (batch.length === 1)
-        throw new HeadraceError(
-          isTooLarge ? 'message-too-large' : 'message-invalid',
-          `Kafka refuses an event of '${partition.topic}': ${why}.`,
-          {
-            details: { id },
-          },
-        )
-      this.#batchBytesMax = Math.min(this.#batchBytesMax, batch.reduce((sum, each) => sum + each.bytes, 0) / 2)
-      return
+        ? `its ${bytes} bytes exceed the topic's max.message.bytes.`
+        : (explanation ?? 'a compacted topic needs a key, or a check has failed.')
+      const code = isTooLarge ? 'message-too-large' : 'message-invalid'
+      throw new HeadraceError(code, `Kafka refuses an event of '${partition.topic}': ${why}`, { details: { id } })
     }
-    this.#session.check(errorCode, this.#operation)
+    this.#session.check(errorCode, this.#operation, explanation)
     outgoing.splice(0, batch.length)
     const name = `${partition.topic}:${partition.index}`
     this.#sequences.set(name, (this.#sequences.getWithDefault(name, 0) + batch.length) % sequencesMax)
@@ -227,13 +270,11 @@ export class KafkaWriter implements LogWriter {
 
 async function fence(session: Session, transactionalId: string): Promise<[coordinator: Broker, producer: Producer]> {
   const attempt = { description: `begin transactions as '${transactionalId}'`, privileges: 'Write on that transactional id' }
-  const { coordinators } = await session.callAny((client, connection) =>
-    client.findCoordinatorV4.api.async(connection, transactionKeyType, [transactionalId]),
-  )
-  const coordinator = coordinators[0] as (typeof coordinators)[number]
-  session.check(coordinator?.errorCode, attempt)
-  const { errorCode, producerId, producerEpoch } = await session.call(coordinator, (client, connection) =>
-    client.initProducerIdV4.api.async(connection, transactionalId, transactionCalls * session.cluster.timeoutMs, -1n, -1),
+  const coordinator = await findCoordinator(session, 'transaction', transactionalId, attempt)
+  const { errorCode, producerId, producerEpoch } = await session.call(
+    coordinator,
+    (api) => api.send('initProducerId', transactionalId, transactionCalls * session.cluster.timeoutMs, -1n, -1),
+    coordinatorConnection,
   )
   session.check(errorCode, attempt)
   return [coordinator, { transactionalId, producerId, producerEpoch }]
@@ -243,7 +284,7 @@ function outgoingRecordOf(
   id: string | null,
   { topic, index }: Partition,
   key: string,
-  body: string,
+  body: string | Buffer,
   textHeaders: Readonly<Record<string, string>>,
 ): OutgoingRecord {
   const value = Buffer.from(body)

@@ -5,16 +5,23 @@
  *
  * A broker responds to the requests of a connection in order, and delays a fetch until it has data. Each reader and
  * each writer therefore has a *session*: a set of dedicated connections that are closed when the session ends.
+ *
+ * When a client exceeds a quota, the broker responds at once with a throttle time, and then ignores the connection for
+ * that long (KIP-219). The next request on that connection waits first, and this wait does not count toward its timeout.
  */
-import type { Connection } from '@platformatic/kafka'
-import { clientName } from '../../std/os/client-name.ts'
+import type { Connection, SASLOptions } from '@platformatic/kafka'
+import { pause } from '../../std/async/backoff.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { isRetryable } from '../../std/async/retry.ts'
+import { isRetryable, retry } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { tlsOptions } from '../tls.ts'
+import { BrokerApi } from './api.ts'
+import type { KafkaOauth } from './contract.ts'
+import { oauthLogin } from './oauth.ts'
 import { type Client, loadClient } from './client.ts'
 import { type Operation, failureOf, refusalOf } from './errors.ts'
 import { formatAddress } from '../../std/net/address.ts'
@@ -22,6 +29,13 @@ import type { Broker, KafkaUrl } from './url.ts'
 
 /** How long a broker stays at the end of the list of candidates after it has failed, in milliseconds. */
 const failurePenaltyMs = 30_000
+/** A quota counts as active for this long after the last throttle time has ended, in milliseconds. */
+const quotaMemoryMs = 300_000
+
+/** The purpose of the connections to coordinators. A waiting fetch or a quota on bytes does not delay their requests. */
+export const coordinatorConnection = 'coordinator'
+
+export const defaultClientName = (app: string): string => `headrace-${app}`
 
 export const closedError = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to Kafka is closed.')
 
@@ -29,25 +43,45 @@ export const closedError = (): HeadraceError => new HeadraceError('queue-closed'
  * One Kafka protocol request. The client library rejects if the response contains error codes, and `Session` converts
  * that rejection back into the response.
  */
-export type Call<Response> = (client: Client, connection: Connection) => Promise<Response>
+export type Call<Response> = (api: BrokerApi) => Promise<Response>
+
+export interface ClusterOptions {
+  readonly url: KafkaUrl
+  readonly timeoutMs: number
+  readonly clientId?: string | undefined
+  readonly oauth?: KafkaOauth | undefined
+}
 
 export class Cluster {
   readonly url: KafkaUrl
   readonly timeoutMs: number
+  readonly clientId: string | undefined
+  readonly sasl: SASLOptions | undefined
+  /** The brokers of the cluster, and the broker that creates topics, as most recently reported by a broker. */
+  brokers: readonly Broker[] = []
+  controller: Broker | undefined
+  /** The addresses that are in the URL or have responded. A failure of any other address may be a mistake in a broker's settings. */
+  readonly confirmedAddresses: Set<string>
   readonly #lifetime = new Lifetime(closedError)
-  /** The brokers of the cluster, as most recently reported by a broker. */
-  #knownBrokers: readonly Broker[] = []
   readonly #failedAt = new Map<string, number>()
   #rotation = 0
+  #throttledUntil = Number.NEGATIVE_INFINITY
 
-  constructor(url: KafkaUrl, timeoutMs: number) {
+  constructor({ url, timeoutMs, clientId, oauth }: ClusterOptions) {
     this.url = url
     this.timeoutMs = timeoutMs
+    this.clientId = clientId
+    this.sasl = oauth === undefined ? url.sasl : oauthLogin(oauth, timeoutMs / 2)
+    this.confirmedAddresses = new Set(url.brokers.map(formatAddress))
+  }
+
+  get isQuotaActive(): boolean {
+    return performance.now() < this.#throttledUntil + quotaMemoryMs
   }
 
   /** Creates a session, passes it to `open` and returns the result. Closes the session if `open` fails. */
-  async session<T>(open: (session: Session) => Promise<T>): Promise<T> {
-    const session = new Session(this, await this.#lifetime.untilClosed(loadClient()))
+  async session<T>(app: string, open: (session: Session) => Promise<T>): Promise<T> {
+    const session = new Session(this, app, await this.#lifetime.untilClosed(loadClient()))
     session.lifetime.onClose(this.#lifetime.onClose(() => session.close()))
     try {
       return await open(session)
@@ -62,16 +96,21 @@ export class Cluster {
    * because a broker that is cut off from the cluster returns stale data.
    */
   candidates(): Broker[] {
-    const all = [...new Map([...this.#knownBrokers, ...this.url.brokers].map((broker) => [formatAddress(broker), broker])).values()]
+    const all = [...new Map([...this.brokers, ...this.url.brokers].map((broker) => [formatAddress(broker), broker])).values()]
     const first = this.#rotation++ % all.length
     const failedRecently = (broker: Broker): number =>
       Number(performance.now() - (this.#failedAt.get(formatAddress(broker)) ?? -failurePenaltyMs) < failurePenaltyMs)
     return [...all.slice(first), ...all.slice(0, first)].sort((a, b) => failedRecently(a) - failedRecently(b))
   }
 
-  updateBrokers(brokers: readonly Broker[]): void {
-    this.#knownBrokers = brokers
+  updateBrokers(brokers: readonly Broker[], controller: Broker | undefined): void {
+    this.brokers = brokers
+    this.controller = controller
     for (const [address, at] of this.#failedAt) if (performance.now() - at > failurePenaltyMs) this.#failedAt.delete(address)
+  }
+
+  markThrottled(until: number): void {
+    this.#throttledUntil = Math.max(this.#throttledUntil, until)
   }
 
   markFailed(address: string): void {
@@ -85,7 +124,7 @@ export class Cluster {
 
 interface BrokerConnection {
   readonly connection: Connection
-  readonly connected: Promise<unknown>
+  readonly connected: Promise<BrokerApi>
   /**
    * The error with which the socket failed. It is saved here because pending calls fail only with a generic error about
    * a closed connection.
@@ -98,8 +137,14 @@ export class Session {
   readonly cluster: Cluster
   readonly client: Client
   readonly #connections = new Map<string, BrokerConnection>()
+  /** The end of the throttle time of each throttled connection. */
+  readonly #throttledUntil = new Map<string, number>()
+  readonly #app: string
+  readonly #clientId: string
 
-  constructor(cluster: Cluster, client: Client) {
+  constructor(cluster: Cluster, app: string, client: Client) {
+    this.#app = app
+    this.#clientId = cluster.clientId ?? defaultClientName(app)
     this.cluster = cluster
     this.client = client
   }
@@ -109,22 +154,41 @@ export class Session {
    * the error codes in the response.
    */
   async call<Response>(broker: Broker, call: Call<Response>, purpose = ''): Promise<Response> {
-    this.lifetime.throwIfClosed()
-    const { url, timeoutMs } = this.cluster
+    const { url, sasl, timeoutMs, confirmedAddresses } = this.cluster
     const address = formatAddress(broker)
     const name = `${address} ${purpose}`
+    if (this.#throttledUntil.has(name)) await this.#waitOutThrottle(name)
+    this.lifetime.throwIfClosed()
     const entry = this.#connections.get(name) ?? this.#connect(broker, name)
+    const addressHint = confirmedAddresses.has(address)
+      ? ''
+      : ' The cluster announced this address. If that broker is running, set its advertised.listeners to an address that this machine can reach.'
     const throwTimeout = (): never => {
-      throw new HeadraceError('engine-timeout', `Kafka at ${address} did not answer within ${timeoutMs} ms.`)
+      throw new HeadraceError('engine-timeout', `Kafka at ${address} did not answer within ${timeoutMs} ms.${addressHint}`)
     }
     try {
-      const response = entry.connected.then(() => call(this.client, entry.connection).catch(responseOfError<Response>))
-      return await withTimeout(this.lifetime.untilClosed(response), timeoutMs, throwTimeout)
+      const responding = entry.connected.then((api) => call(api).catch(responseOfError<Response>))
+      const response = await withTimeout(this.lifetime.untilClosed(responding), timeoutMs, throwTimeout)
+      confirmedAddresses.add(address)
+      const throttleMs = Number(fieldOf(response, 'throttleTimeMs'))
+      if (throttleMs > 0) this.#throttle(name, throttleMs)
+      return response
     } catch (error) {
       this.#drop(name, entry)
       if (!this.lifetime.isClosed) this.cluster.markFailed(address)
-      throw failureOf(HeadraceError.is(error) ? error : (entry.failure ?? error), address, url)
+      const attempt = { address, addressHint, mechanism: sasl?.mechanism, hasTls: url.tls !== undefined }
+      throw failureOf(HeadraceError.is(error) ? error : (entry.failure ?? error), attempt)
     }
+  }
+
+  /** Waits until no connection of this session is throttled. */
+  async waitOutThrottles(): Promise<void> {
+    for (const name of this.#throttledUntil.keys()) await this.#waitOutThrottle(name)
+  }
+
+  /** Retries a call for at most the timeout of one request. By default, it is retried after a transient error code from a broker. */
+  retry<T>(call: () => Promise<T>, shouldRetry = isTransientRefusal): Promise<T> {
+    return retry(call, { shouldRetry, signal: this.lifetime.signal, maxElapsedMs: this.cluster.timeoutMs, baseMs: 2, maxMs: 100 })
   }
 
   /** Sends the request to one broker after another until a broker responds. If all brokers fail, throws the first failure. */
@@ -141,14 +205,24 @@ export class Session {
     throw first
   }
 
+  /** Sends a request that changes topics. In a cluster with ZooKeeper, only the controller accepts it. */
+  callController<Response>(call: Call<Response>): Promise<Response> {
+    const { controller } = this.cluster
+    return controller === undefined ? this.callAny(call) : this.call(controller, call, 'any')
+  }
+
   /** Throws unless the Kafka error code is 0, which means success. */
-  check(code: number | undefined, operation: Operation): void {
-    if (code !== 0) throw this.refusal(code, operation)
+  check(code: number | undefined, operation: Operation, explanation?: string | null): void {
+    if (code !== 0) throw this.refusal(code, operation, explanation)
   }
 
   /** Creates the error for a Kafka error code. An undefined `code` means that the response lacks the requested item. */
-  refusal(code: number | undefined, operation: Operation): HeadraceError {
-    return refusalOf(this.client, code ?? -1, operation)
+  refusal(code: number | undefined, operation: Operation, explanation?: string | null): HeadraceError {
+    return refusalOf(this.client, code ?? -1, operation, explanation)
+  }
+
+  notify(level: 'warn' | 'error', message: string): void {
+    publish('headrace:notice', () => ({ app: this.#app, level, message }))
   }
 
   close(): void {
@@ -156,16 +230,35 @@ export class Session {
     for (const [name, entry] of this.#connections) this.#drop(name, entry)
   }
 
+  #throttle(name: string, ms: number): void {
+    if (!this.cluster.isQuotaActive)
+      this.notify(
+        'warn',
+        `Kafka throttles the client '${this.#clientId}', which has reached a quota. Nothing is lost, but messages are delayed.`,
+      )
+    const until = performance.now() + ms
+    this.#throttledUntil.set(name, until)
+    this.cluster.markThrottled(until)
+  }
+
+  async #waitOutThrottle(name: string): Promise<void> {
+    const until = this.#throttledUntil.get(name) ?? 0
+    await pause(until - performance.now(), this.lifetime.signal)
+    if (this.#throttledUntil.get(name) === until) this.#throttledUntil.delete(name)
+  }
+
   #connect({ host, port }: Broker, name: string): BrokerConnection {
-    const { url, timeoutMs } = this.cluster
-    const connection = new this.client.Connection(clientName(), {
+    const { url, sasl, timeoutMs } = this.cluster
+    const connection = new this.client.Connection(this.#clientId, {
       // Make the library's timeouts longer than the timeout of `call`, so that the timeout of `call` always fires first.
       connectTimeout: 2 * timeoutMs,
       requestTimeout: 2 * timeoutMs,
       ...(url.tls && { tls: tlsOptions('Kafka', url.tls, {}) }),
-      ...(url.sasl && { sasl: url.sasl }),
+      // Renew a login only before a request, because the broker would not respond while the connection is throttled.
+      ...(sasl && { sasl: { ...sasl, lazyReauthentication: true } }),
     })
-    const entry: BrokerConnection = { connection, connected: Promise.resolve(connection.connect(host, port)) }
+    const connected = Promise.resolve(connection.connect(host, port)).then(() => BrokerApi.negotiate(this.client, connection))
+    const entry: BrokerConnection = { connection, connected }
     connection.on('error', (error) => {
       entry.failure ??= error
     })
@@ -182,6 +275,8 @@ export class Session {
     entry.connection.socket?.on('error', () => undefined).destroy()
   }
 }
+
+const isTransientRefusal = (error: unknown): boolean => isRetryable(error) && error.details?.['kafka'] !== undefined
 
 function responseOfError<Response>(error: unknown): Response {
   if (fieldOf(error, 'code') !== 'PLT_KFK_RESPONSE') throw error

@@ -6,7 +6,6 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import { tlsFailure } from '../tls.ts'
 import type { Client } from './client.ts'
-import type { KafkaUrl } from './url.ts'
 
 /** The Kafka protocol error codes that Headrace handles individually. */
 export const codes = Object.freeze({
@@ -14,7 +13,9 @@ export const codes = Object.freeze({
   unknownTopic: 3,
   leaderNotAvailable: 5,
   messageTooLarge: 10,
+  coordinatorNotAvailable: 15,
   recordListTooLarge: 18,
+  unknownMember: 25,
   topicNotAllowed: 29,
   topicExists: 36,
   notAttempted: 55,
@@ -25,21 +26,35 @@ export const codes = Object.freeze({
 const fencingErrors = ['PRODUCER_FENCED', 'INVALID_PRODUCER_EPOCH']
 const producerStateErrors = ['INVALID_TXN_STATE', 'INVALID_PRODUCER_ID_MAPPING', 'OUT_OF_ORDER_SEQUENCE_NUMBER', 'UNKNOWN_PRODUCER_ID']
 
+const explanationCharactersMax = 1_000
+
+const quoted = (explanation: string | null | undefined): string =>
+  explanation ? ` Kafka says: ${explanation.slice(0, explanationCharactersMax)}` : ''
+
 /** Describes a request for error messages: what it does, such as "read the topic 'orders'", and the privileges that it needs. */
 export interface Operation {
   readonly description: string
   readonly privileges: string
 }
 
-/** Creates the error for an error code in a broker's response. */
-export function refusalOf(client: Client, code: number, { description, privileges }: Operation): HeadraceError {
+/** Creates the error for an error code in a broker's response. `explanation` replaces the general description of the code. */
+export function refusalOf(
+  client: Client,
+  code: number,
+  { description, privileges }: Operation,
+  explanation?: string | null,
+): HeadraceError {
   const id = client.protocolErrorsCodesById[code] ?? `error ${code}`
   const known = client.protocolErrors[id]
   const details = { kafka: id }
   if (id.endsWith('_AUTHORIZATION_FAILED'))
-    return new HeadraceError('engine-refused', `Kafka does not allow this user to ${description} (${id}). Grant ${privileges}.`, {
-      details,
-    })
+    return new HeadraceError(
+      'engine-refused',
+      `Kafka does not allow this user to ${description} (${id}). Grant ${privileges}.${quoted(explanation)}`,
+      {
+        details,
+      },
+    )
   if (fencingErrors.includes(id))
     return new HeadraceError(
       'engine-unavailable',
@@ -51,17 +66,27 @@ export function refusalOf(client: Client, code: number, { description, privilege
   const isRetryable = known?.canRetry === true || producerStateErrors.includes(id)
   return new HeadraceError(
     isRetryable ? 'engine-unavailable' : 'engine-failed',
-    `Kafka could not ${description} (${id}). ${known?.message ?? ''}`.trim(),
+    `Kafka could not ${description} (${id}). ${explanation?.slice(0, explanationCharactersMax) || (known?.message ?? '')}`.trim(),
     {
       details,
     },
   )
 }
 
+/** How a connection to a broker was attempted. */
+export interface Attempt {
+  readonly address: string
+  readonly mechanism: string | undefined
+  readonly hasTls: boolean
+  /** Advice for the case that the address is wrong, or ''. */
+  readonly addressHint: string
+}
+
 /** Creates the error for a request that got no response from the broker. */
-export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaUrl): HeadraceError {
-  if (HeadraceError.is(error)) return error
+export function failureOf(error: unknown, { address, mechanism, hasTls, addressHint }: Attempt): HeadraceError {
   const causes = causesOf(error)
+  const own = causes.find((each) => HeadraceError.is(each))
+  if (own !== undefined) return own
   const messages = causes.map((each) => errorMessage(each, 300))
   const has = (pattern: RegExp): boolean => messages.some((text) => pattern.test(text))
   const where = `Kafka at ${address}`
@@ -71,21 +96,24 @@ export function failureOf(error: unknown, address: string, { sasl, tls }: KafkaU
       offered === ''
         ? 'It does not require a user on this port.'
         : `Set ?mechanism= in the url to a mechanism that Kafka offers: ${offered}.`
-    return new HeadraceError('engine-refused', `${where} does not accept the mechanism ${sasl?.mechanism}. ${remedy}`)
+    return new HeadraceError('engine-refused', `${where} does not accept the mechanism ${mechanism}. ${remedy}`)
   }
-  if (has(/SASL authentication failed/))
-    return new HeadraceError('engine-refused', `${where} refuses the user or the password (mechanism ${sasl?.mechanism}). Correct the url.`)
+  if (has(/SASL authentication failed/)) {
+    const said = causes.flatMap((each) => fieldOf(fieldOf(each, 'response'), 'errorMessage') ?? []).join(' ')
+    const refused = mechanism === 'OAUTHBEARER' ? 'the OAuth token.' : `the user or the password (mechanism ${mechanism}). Correct the url.`
+    return new HeadraceError('engine-refused', `${where} refuses ${refused}${quoted(said)}`)
+  }
   const last = messages.at(-1) ?? ''
-  const tlsError = tls === undefined ? null : tlsFailure(where, last)
+  const tlsError = hasTls ? tlsFailure(where, last) : null
   if (tlsError !== null) return tlsError
   // A broker closes the connection without an error message if the client does not use the TLS or login that the port requires.
-  const missing = [...(tls === undefined ? ['TLS (sslmode=verify-full)'] : []), ...(sasl === undefined ? ['a user and a password'] : [])]
+  const missing = [...(hasTls ? [] : ['TLS (sslmode=verify-full)']), ...(mechanism === undefined ? ['a user and a password'] : [])]
   const disconnectHint =
     missing.length > 0 && has(/^Connection (closed|error)|requires TLS/)
       ? ` If this happens every time, Kafka may require ${missing.join(', or ')}.`
       : ''
   const hint = has(/TLS handshake failed/) ? ' Kafka may not accept encrypted connections on this port.' : disconnectHint
-  return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${last.replace(/\.$/, '')}.${hint}`)
+  return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${last.replace(/\.$/, '')}.${addressHint || hint}`)
 }
 
 /**

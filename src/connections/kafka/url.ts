@@ -24,12 +24,17 @@ const invalid = (reason: string): HeadraceError => new HeadraceError('option-inv
  * Parses a Kafka URL. `extraParameters` lists the additional parameters that the caller reads. Throws 'option-invalid'
  * or 'option-unknown', with a message that never quotes the URL.
  */
-export function kafkaUrl(input: unknown, extraParameters: readonly string[]): KafkaUrl {
+export function kafkaUrl(input: unknown, extraParameters: readonly string[], hasOauth = false): KafkaUrl {
   if (typeof input !== 'string' || !/^\s*kafka:\/\//i.test(input)) throw invalid('must have the form kafka://host:9092,other:9092')
   const { url, parameters, tls } = parseServerUrl('Kafka', input, { parameters: ['mechanism', ...extraParameters] })
   if (hasUnescapedPassword(input)) throw invalid('has ? or # before its @: in a password, write %3F and %23')
   const [, login, hosts = ''] = /^kafka:\/\/(?:([^?]*)@)?([^?]*?)\/?(?:\?|$)/is.exec(url) ?? []
-  return { brokers: hosts.split(',').map(brokerOf), sasl: saslOf(login, parameters.get('mechanism')), tls: tls || undefined, parameters }
+  const mechanism = parameters.get('mechanism')
+  const namesOauth = mechanism?.toLowerCase() === 'oauthbearer'
+  if (namesOauth && !hasOauth) throw invalid('cannot supply an OAuth token: write queue: kafkaLog({ url, oauth: { token } }) in the app')
+  const sasl = saslOf(login, namesOauth ? undefined : mechanism)
+  if (hasOauth && sasl !== undefined) throw invalid('has a user, although the option oauth is set: remove one of them')
+  return { brokers: hosts.split(',').map(brokerOf), sasl, tls: tls || undefined, parameters }
 }
 
 function brokerOf(text: string): Broker {
