@@ -1,7 +1,7 @@
 /**
  * Compares the order throughput of this build with that of another built checkout, to show that a change has not
  * reduced performance. Run with `BENCH_AGAINST=../before npm run bench -- builds --rounds 11`. It needs the same
- * programs as distance.bench.ts.
+ * programs as distance.bench.ts. `BENCH_GROUP=kafka` compares orders and events through Kafka instead.
  */
 import { randomUUID } from 'node:crypto'
 import path from 'node:path'
@@ -18,6 +18,7 @@ async function benchOf(root: string) {
   return {
     contenders: (await fileOf('distance/contenders.ts')) as typeof import('./distance/contenders.ts'),
     workloads: (await fileOf('distance/workloads.ts')) as typeof import('./distance/workloads.ts'),
+    kafka: (await fileOf('kafka/comparisons.ts')) as typeof import('./kafka/comparisons.ts'),
     child: (await fileOf('embedded/child.ts')) as typeof import('./embedded/child.ts'),
   }
 }
@@ -27,9 +28,9 @@ type Checkout = Awaited<ReturnType<typeof benchOf>>
 const thisCheckout = await benchOf(fileURLToPath(new URL('..', import.meta.url)))
 const otherCheckout = await benchOf(against)
 
-function compared(title: string, openingOf: (checkout: Checkout) => ContenderFactory): Comparison {
+function compared(title: string, openingOf: (checkout: Checkout) => ContenderFactory, unit = 'orders/s'): Comparison {
   return comparison({
-    unit: 'orders/s',
+    unit,
     contenders: { this: openingOf(thisCheckout), other: openingOf(otherCheckout) },
     figures: [
       { name: `${title}: this build`, of: 'this' },
@@ -57,14 +58,24 @@ function onThreeFiles({ child: { startNode, endChild } }: Checkout): ContenderFa
   }
 }
 
-export default bench('builds', {
-  comparisons: [
-    compared('SQLite, 64 connections', orders('headraceOnSqlite', 64)),
-    compared('PostgreSQL, 64 connections', orders('headraceOnPostgres', 64)),
-    compared('PostgreSQL, 256 connections', orders('headraceOnPostgres', 256)),
-    compared('PostgreSQL, load, decide and save', orders('headraceOnPostgres', 64, 'decide')),
-    compared('PostgreSQL, run with databases', orders('headraceOnPostgres', 64, 'databases')),
-    compared('SQLite, run with databases', orders('headraceOnSqlite', 64, 'databases')),
-    compared('three SQLite files, 64 connections', onThreeFiles),
-  ],
-})
+function onKafka(contender: 'kafka' | 'headrace') {
+  return ({ kafka }: Checkout): ContenderFactory => {
+    const [found] = kafka.kafkaComparisons().flatMap(({ contenders }) => contenders[contender] ?? [])
+    if (found === undefined) throw new Error('Kafka cannot run on this machine.')
+    return found
+  }
+}
+
+const throughKafka = () => [compared('orders from Kafka', onKafka('kafka')), compared('events to Kafka', onKafka('headrace'), 'events/s')]
+
+const overHttp = () => [
+  compared('SQLite, 64 connections', orders('headraceOnSqlite', 64)),
+  compared('PostgreSQL, 64 connections', orders('headraceOnPostgres', 64)),
+  compared('PostgreSQL, 256 connections', orders('headraceOnPostgres', 256)),
+  compared('PostgreSQL, load, decide and save', orders('headraceOnPostgres', 64, 'decide')),
+  compared('PostgreSQL, run with databases', orders('headraceOnPostgres', 64, 'databases')),
+  compared('SQLite, run with databases', orders('headraceOnSqlite', 64, 'databases')),
+  compared('three SQLite files, 64 connections', onThreeFiles),
+]
+
+export default bench('builds', { comparisons: process.env['BENCH_GROUP'] === 'kafka' ? throughKafka() : overHttp() })
