@@ -181,6 +181,23 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await clientAt(server.url).acquire('long', 1)).toEqual({ state: 'full' })
   })
 
+  /** Returns how many of the keys under `prefix` each etcd lease has, in descending order. */
+  async function keysPerLease(prefix: string): Promise<number[]> {
+    const counts = new Map<string, number>()
+    // Lease ids have 64 bits, so JSON.parse would round different ids to the same number.
+    for (const [lease] of (await etcdctl(server, 'get', '--prefix', prefix, '-w', 'json')).matchAll(/"lease":\d+/g))
+      counts.set(lease, (counts.get(lease) ?? 0) + 1)
+    return [...counts.values()].sort((one, other) => other - one)
+  }
+
+  it('attaches at most 32 keys to an etcd lease, and keeps a key on its lease when the key is written again', async () => {
+    const a = clientAt(server.url, { prefix: 'many/' })
+    await a.acquire('first', 1)
+    await Promise.all(Array.from({ length: 66 }, (_, number) => a.acquire(`key ${number}`, 1)))
+    await a.release('first', 1)
+    expect(await keysPerLease('many/')).toEqual([32, 32, 3])
+  })
+
   it('does not overwrite data that another program stores under the same prefix', async () => {
     await etcdctl(server, 'put', 'shared/lock/key', '[1]')
     await expect(clientAt(server.url, { prefix: 'shared/' }).acquire('key', 1)).rejects.toMatchObject({ code: 'engine-failed' })

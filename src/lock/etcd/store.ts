@@ -108,6 +108,7 @@ export class LockStore {
    */
   async change(operation: string, key: string, work: Work): Promise<StateChange> {
     const deadline = performance.now() + timeoutsMax * this.#connection.timeoutMs
+    const name = this.#prefix + key
     const dead: DeadClients = new Map()
     let snapshot = this.#snapshots.get(key) ?? absent
     let claim: bigint | null = null
@@ -122,8 +123,8 @@ export class LockStore {
       // keep writing the lock key, leave it to them to check whether the lock's first waiter still listens for notifications.
       if (!change.mustWrite && claim === null && conflicts > (change.clients.size === 0 ? 0 : conflictsMax)) return change
       const lastsMs = lastEndOf(change.state, now) - now
-      const lease = change.mustWrite ? this.#leases.findLasting(lastsMs, now) : undefined
-      if (lease === null) await this.#leases.grant(operation, lastsMs)
+      const lease = change.mustWrite ? this.#leases.findLasting(name, lastsMs, now) : undefined
+      if (lease === null) await this.#leases.assign(operation, name, lastsMs)
       else {
         const deadBefore = dead.size
         const attempt = await this.#attemptTransaction(operation, key, snapshot, change, { now, lease, dead, claim })
@@ -134,7 +135,7 @@ export class LockStore {
         // Repeated compare-and-set failures normally make this client queue for its turn to write the lock. Do not queue if
         // another client was just found to be dead, because that explains the failure.
         if ((change.mustWrite || claim !== null) && conflicts >= conflictsMax && dead.size === deadBefore) {
-          const turn: Turn | null = await this.#writeQueue.wait(operation, key, this.#prefix + key, { claim, roundTripMs, deadline })
+          const turn: Turn | null = await this.#writeQueue.wait(operation, key, name, { claim, roundTripMs, deadline })
           claim = turn?.claim ?? null
           if (turn !== null) snapshot = await this.#read(operation, key, turn.item, performance.now())
         }

@@ -117,9 +117,9 @@ export class WriteQueue {
     let overdue: KeyValue | null = null
     while (performance.now() <= deadline) {
       // The etcd lease only ensures that an abandoned claim (the etcd key that reserves a client's turn to write) is eventually deleted.
-      const lease = hasClaim ? undefined : this.#leases.findLasting(0, performance.now())
+      const lease = hasClaim ? undefined : this.#leases.findLasting(ownClaimKey, 0, performance.now())
       if (lease === null) {
-        await this.#leases.grant(operation, 0)
+        await this.#leases.assign(operation, ownClaimKey, 0)
         continue
       }
       const claiming = lease === undefined ? [] : [put(ownClaimKey, turnMs, lease.id)]
