@@ -1,6 +1,7 @@
 /**
  * Compares Headrace's locks on Redis with lock libraries that poll, and its locks on etcd with direct etcd calls. Run
- * with `npm run bench -- lock`.
+ * with `npm run bench -- lock`. BENCH_GROUP selects redis, etcd or etcd-user. etcd-user is meant for etcd 3.6, which
+ * must come first on PATH.
  *
  * On Redis, all contenders of a comparison use the same server and run in the same process. Each contender has its own
  * connection.
@@ -10,9 +11,10 @@ import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { redisLocks } from 'headrace/redis'
 import { createLocks } from 'headrace/lock'
+import { selectComparisons } from './distance/settings.ts'
 import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, type Sample } from './harness.ts'
 import { type BenchLocks, contenders, type OpenLocks, sharedRedis } from './lock/contenders.ts'
-import { onEtcd } from './lock/etcd.ts'
+import { onEtcd, onEtcdAsUser } from './lock/etcd.ts'
 
 const sectionMs = 1
 const holderTtlMs = 1_000
@@ -170,5 +172,9 @@ const stall = comparison({
 
 export default bench('lock', {
   libraries: ['redis-semaphore', 'redlock-universal', 'ioredis'],
-  comparisons: [uncontended(1), uncontended(32), contended(50, 3_000), contended(500, 4_000), stall, onEtcd(1), onEtcd(32)],
+  comparisons: selectComparisons({
+    'redis': [uncontended(1), uncontended(32), contended(50, 3_000), contended(500, 4_000), stall],
+    'etcd': [onEtcd(1), onEtcd(32)],
+    'etcd-user': onEtcdAsUser(32),
+  }),
 })

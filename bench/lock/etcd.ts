@@ -1,11 +1,12 @@
 /**
  * Measures acquiring and releasing a Headrace lock on etcd. The baseline sends the two transactions that any etcd lock
- * needs, over a plain HTTP/2 connection.
+ * needs, over a plain HTTP/2 connection. A second comparison measures what etcd's permission checks cost.
  */
 import { connect } from 'node:http2'
 import { etcdLocks } from 'headrace/etcd'
 import { createLocks } from 'headrace/lock'
-import { etcdctl, type Server, startEtcd } from '../../src/dev-servers/test-support/servers.ts'
+import { addEtcdUser, etcdctl, type Server, startEtcd } from '../../src/dev-servers/test-support/servers.ts'
+import { secondsPerTurn } from '../distance/settings.ts'
 import { comparison, type ContenderFactory, perSecond, recordLatencies } from '../harness.ts'
 import type { BenchLocks } from './contenders.ts'
 
@@ -106,6 +107,42 @@ export function onEtcd(callers: number) {
     figures: [
       { name: `etcd, ${callers} at once`, of: 'headrace' },
       { name: `etcd, ${callers} at once, time relative to the bare calls`, ratio: ['bare', 'headrace'], goal: { atMost: 1.3 } },
+    ],
+  })
+}
+
+/** Compares a user who may write only Headrace's prefix with root. Every lock has a new key, as locks on order ids do. */
+export function onEtcdAsUser(callers: number) {
+  const opening =
+    (credentials: string): ContenderFactory =>
+    async ({ directory }) => {
+      const server = await startEtcd({ args: ['--wal-dir', `${directory}/wal`] })
+      await addEtcdUser('app', (...args) => etcdctl(server, ...args))
+      const locks = createLocks(etcdLocks({ url: server.url.replace('//', `//${credentials}@`) }))
+      return {
+        async run({ index, quick }) {
+          const start = performance.now()
+          const end = start + (quick ? 200 : secondsPerTurn(5) * 1_000)
+          let count = 0
+          const one = async (): Promise<void> => {
+            while (performance.now() < end) await locks.using(`order:${index}:${count++}`, async () => {})
+          }
+          await Promise.all(Array.from({ length: callers }, one))
+          return (count * 1_000) / (performance.now() - start)
+        },
+        async close() {
+          await locks.close()
+          await server.stop()
+        },
+      }
+    }
+  return comparison({
+    unit: 'acquire and release/s',
+    contenders: { user: opening('app:app'), root: opening('root:root') },
+    figures: [
+      { name: `etcd, new keys, ${callers} at once, as a user`, of: 'user' },
+      { name: '… as root', of: 'root' },
+      { name: '… the user relative to root', ratio: ['user', 'root'] },
     ],
   })
 }

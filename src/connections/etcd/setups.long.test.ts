@@ -7,7 +7,7 @@ import { temporaryFolder } from '../../../test/cli/headrace.ts'
 import { etcdDecisions, etcdLocks } from '../../entries/etcd.ts'
 import { createLocks, type Locks } from '../../lock/index.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
+import { addEtcdUser, etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
 
 const missing = serverMissing('etcd') ?? serverMissing('openssl')
 const password = 's3cr@t/#'
@@ -38,16 +38,6 @@ async function handOver(from: Locks, to: Locks): Promise<void> {
   expect(performance.now() - releasedAt, 'woken by a push').toBeLessThan(12_000)
 }
 
-/** Creates a user and enables authentication, with the commands from `docs/engines/etcd.md`. */
-async function addUser(run: (...args: string[]) => Promise<unknown>): Promise<void> {
-  await run('user', 'add', 'root:root')
-  await run('user', 'add', `app:${password}`)
-  await run('role', 'add', 'headrace')
-  await run('role', 'grant-permission', 'headrace', '--prefix=true', 'readwrite', 'headrace/')
-  await run('user', 'grant-role', 'app', 'headrace')
-  await run('auth', 'enable')
-}
-
 describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`}`, () => {
   const folder = temporaryFolder()
   const file = (name: string): string => join(folder.path, name)
@@ -69,7 +59,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
 
   it('with authentication refuses a wrong or missing password and a forbidden prefix, and errors show no password', async () => {
     const server = await started()
-    await addUser((...args) => etcdctl(server, ...args))
+    await addEtcdUser(password, (...args) => etcdctl(server, ...args))
     for (const [locks, message] of [
       [locksAt(as(server, 'wr0ng')), /refused the user or password/],
       [locksAt(server.url), /requires a user|denied permission/],
@@ -92,7 +82,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
       const server = await started({ args: kind === 'jwt' ? ['--auth-token', jwt] : ['--auth-token-ttl', '2'] })
       const [one, other] = [locksAt(as(server)), locksAt(as(server))]
       await handOver(one, other)
-      await addUser((...args) => etcdctl(server, ...args))
+      await addEtcdUser(password, (...args) => etcdctl(server, ...args))
       await handOver(one, other)
       await pause(4_000)
       await handOver(other, one)
@@ -109,7 +99,7 @@ describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`
     const trusted = `sslrootcert=${file('authority.crt')}`
     const client = `sslcert=${file('app.crt')}&sslkey=${file('app.key')}`
     const files = ['--cacert', file('authority.crt'), '--cert', file('app.crt'), '--key', file('app.key')]
-    await addUser((...args) => etcdctl(server, ...files, ...args))
+    await addEtcdUser(password, (...args) => etcdctl(server, ...files, ...args))
     const url = `${server.url}?${trusted}&${client}`
     await handOver(locksAt(url), locksAt(url))
     await expect(locksAt(url, 'other/').tryAcquire('key')).rejects.toMatchObject({ code: 'engine-refused' })

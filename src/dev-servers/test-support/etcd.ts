@@ -42,6 +42,19 @@ export async function etcdctl(member: Pick<Server, 'port'>, ...args: readonly st
   return (await promisify(execFile)(programPath('etcdctl'), all, { env: { ...process.env, ETCDCTL_API: '3' } })).stdout
 }
 
+/**
+ * Creates the user `app` and enables authentication, with the commands from `docs/engines/etcd.md`. The password of root
+ * is `root`. `run` runs etcdctl.
+ */
+export async function addEtcdUser(password: string, run: (...args: string[]) => Promise<unknown>): Promise<void> {
+  await run('user', 'add', 'root:root')
+  await run('user', 'add', `app:${password}`)
+  await run('role', 'add', 'headrace')
+  await run('role', 'grant-permission', 'headrace', '--prefix=true', 'readwrite', 'headrace/')
+  await run('user', 'grant-role', 'app', 'headrace')
+  await run('auth', 'enable')
+}
+
 /** Starts an etcd cluster with a single member. */
 export function startEtcd({ secure = false, args = [] }: EtcdServerOptions = {}): Promise<Server> {
   const noPeers = ['--listen-peer-urls', urlAt(0), '--initial-advertise-peer-urls', urlAt(0), '--initial-cluster', `alone=${urlAt(0)}`]

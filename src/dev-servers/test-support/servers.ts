@@ -1,7 +1,7 @@
 /** Starts real servers for tests. Each server uses a free port and a temporary folder, and is removed afterwards. */
 export { programMissing, type ServerKind, serverMissing, skipped } from '../binaries.ts'
 export { kafkaMissing, startKafka, startKafkaCluster } from '../kafka.ts'
-export { type EtcdCluster, etcdctl, startEtcd, startEtcdCluster } from './etcd.ts'
+export { addEtcdUser, type EtcdCluster, etcdctl, startEtcd, startEtcdCluster } from './etcd.ts'
 export { startMariadb } from '../mariadb.ts'
 export { startBalancerProgram } from './balancers.ts'
 export { startMemcached } from '../memcached.ts'
