@@ -157,8 +157,7 @@ function prepareItems<Item extends FeedItem>(
   for (const item of items) {
     const { key, id, body, at, serial = '' } = item
     try {
-      const headers = JSON.parse(item.headers) as MessageHeaders
-      if (headers === null || typeof headers !== 'object') throw new TypeError('they are not an object')
+      const headers = parseHeaders(item)
       const message = { partition: partitionOfMessage(key, topic, headers), key, id, headers, body, publishedAt: at, availableAt: null }
       prepared.push({
         item,
@@ -166,13 +165,21 @@ function prepareItems<Item extends FeedItem>(
         bytes: Buffer.byteLength(body),
       })
     } catch (error) {
-      refused.push(
-        toRefusedItem(item, new HeadraceError('message-invalid', `The headers of '${id}' are not valid: ${errorMessage(error)}`)),
-      )
+      refused.push(toRefusedItem(item, invalidHeadersError(item, error)))
     }
   }
   return prepared
 }
+
+/** Throws if the item's headers are not a JSON object. Another program may have written the item to an outbox. */
+export function parseHeaders(item: FeedItem): MessageHeaders {
+  const headers = JSON.parse(item.headers) as MessageHeaders
+  if (headers === null || typeof headers !== 'object') throw new TypeError('they are not an object')
+  return headers
+}
+
+export const invalidHeadersError = ({ id }: FeedItem, error: unknown): HeadraceError =>
+  new HeadraceError('message-invalid', `The headers of '${id}' are not valid: ${errorMessage(error)}`)
 
 /** Returns the first of the relay's items that fit into one append to the topic, and always at least one item. */
 function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax }: TopicState): PreparedItem<Item>[] {
