@@ -172,7 +172,7 @@ class MessageQueue implements Queue {
     if (isLog(options?.engine))
       throw new HeadraceError(
         'option-invalid',
-        'createQueue does not run on Kafka or RocketMQ. Pass the log to defineApp as the queue option.',
+        'createQueue does not run on Kafka or RocketMQ. Pass the log to defineApp as the queue option, or to startOutboxRelay.',
       )
     if (typeof options?.engine?.declare !== 'function')
       throw new HeadraceError('option-invalid', 'createQueue needs an engine, such as sqliteQueue({ file }).')

@@ -9,13 +9,14 @@
  * The column `refused` of a dead letter contains the reason as JSON. If the column contains only an error code, an
  * earlier release abandoned the row after a transient error. Such a row is treated as pending.
  */
+import { randomInt } from 'node:crypto'
 import { asciiEncoding } from '../../connections/postgres/encoding.ts'
 import { inaccessibleTablesSql } from '../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../connections/postgres/schema.ts'
 import type { Database, Row, SqlValue } from '../../databases/contract.ts'
 import type { DeadItem, Feed, FeedItem, FeedPage, Refusal, RefusedItem } from './feed-contract.ts'
 import { sqlTemplate, type Transact } from './inbox.ts'
-import { isPostgres, RelayLease } from './relay-lease.ts'
+import { isPostgres, ownerTable, RelayLease } from './relay-lease.ts'
 
 export const outboxTable = 'message_outbox'
 
@@ -98,6 +99,21 @@ export class OutboxFeed implements Feed<OutboxItem> {
     } catch {
       // If the release fails, the lease simply expires.
     }
+  }
+
+  /** Returns the random number that distinguishes this outbox from all other outboxes. The first call stores the number. */
+  outboxId(): Promise<number> {
+    return this.#transact(async (database) => {
+      await database.insertMany(ownerTable, [{ scope: 'id', owner: String(randomInt(2 ** 47)), until_ms: 0 }], { onConflict: 'ignore' })
+      const [row] = await database.selectIn<{ readonly owner: string }>(ownerTable, 'scope', ['id'])
+      return Number(row?.owner)
+    })
+  }
+
+  /** Returns the rows with these numbers that are still in the outbox, in order. */
+  async find(numbers: readonly number[]): Promise<OutboxItem[]> {
+    const rows = await this.#transact((database) => database.selectIn<OutboxRow>(outboxTable, 'n', numbers))
+    return rows.map(itemOf).sort((a, b) => Number(a.n) - Number(b.n))
   }
 
   async listDeadLetters(after: number, limit: number): Promise<DeadItem[]> {

@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
+import type { LogEngine, LogWriter } from '../../command-log/contract.ts'
 import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
@@ -245,4 +246,24 @@ it('continues with other topics while one topic refuses every append, and report
     close()
     rmSync(directory, { recursive: true })
   }
+})
+
+const logOf = (writer: Partial<LogWriter>): LogEngine =>
+  ({ kind: 'log', writer: async () => ({ receipt: null, close: async () => {}, ...writer }) }) as unknown as LogEngine
+
+it('refuses a URL in place of an engine, and a name that Kafka would refuse', async () => {
+  const transact = await outboxOf([])
+  expect(() => startOutboxRelay({ engine: 'kafka://broker' as never, transact })).toThrow(/needs an engine, such as/)
+  expect(() => startOutboxRelay({ engine: logOf({}), transact, name: 'my shop' })).toThrow(/name of startOutboxRelay/)
+})
+
+it('closes while a log does not confirm a page, and keeps the messages', async () => {
+  const transact = await outboxOf(['t'])
+  const page = deferred<void>()
+  const publish = vi.fn(() => page.promise)
+  const engine = logOf({ publish, close: async () => page.reject(new HeadraceError('queue-closed')) })
+  const relay = startOutboxRelay({ engine, transact, leaseTtlMs: 100 })
+  await expect.poll(() => publish, quickly).toHaveBeenCalled()
+  await relay.close()
+  expect(await transact((database) => database.sql`select refused from message_outbox`)).toEqual([{ refused: null }])
 })

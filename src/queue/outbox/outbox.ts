@@ -9,12 +9,14 @@
  * visible in the order of their numbers.
  */
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
+import { isLog, type LogEngine } from '../../command-log/contract.ts'
 import { scriptsOf } from '../../connections/migration-scripts.ts'
 import type { Database } from '../../databases/contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
 import { checkQueueName, type QueueEngine, type QueueTopic } from '../contract.ts'
 import { notifyError } from '../consumer/handler-failure.ts'
 import type { DeadItem } from './feed-contract.ts'
@@ -22,6 +24,7 @@ import type { InboxEngine, Transact } from './inbox.ts'
 import { newMessage, type PublishOptions } from '../message.ts'
 import { queueLimitTable } from '../options.ts'
 import { OutboxFeed, type OutboxItem, outboxTable as table } from './outbox-feed.ts'
+import { OutboxLogPublisher } from './outbox-log-publisher.ts'
 import { RelayAppender } from './relay-publisher.ts'
 import { Relay } from './relay.ts'
 import { outboxTables } from '../../connections/user-tables/inbox-outbox.ts'
@@ -32,9 +35,17 @@ export interface OutboxMessage extends Omit<PublishOptions, 'signal' | 'transact
 }
 
 export interface RelayOptions {
-  /** The queue engine to which the messages are published. Messages stay in the outbox until their topic has been declared. */
-  readonly engine: QueueEngine
+  /**
+   * The queue engine, `kafkaLog(…)` or `rocketmqLog(…)` to which the messages are published. Messages stay in the outbox
+   * until their topic exists. Closing the relay does not close the engine.
+   */
+  readonly engine: QueueEngine | LogEngine
   readonly transact: Transact
+  /**
+   * On Kafka, the prefix of the relay's transactional ids and of its topic `<name>.receipts`. All relays of an outbox
+   * must have the same name. Different outboxes may share a name. Default: 'headrace-outbox'.
+   */
+  readonly name?: string | undefined
   /** The maximum number of messages that the relay reads from the outbox at a time. Default: 500. */
   readonly batch?: number | undefined
   /**
@@ -89,17 +100,27 @@ export class OutboxRelay implements AsyncDisposable {
   readonly #lifetime = new Lifetime()
   readonly #feed: OutboxFeed
   readonly #relay: Relay<OutboxItem>
+  readonly #logPublisher: OutboxLogPublisher | null
+  readonly #leaseTtlMs: number
 
   constructor(options: RelayOptions) {
-    checkNames('startOutboxRelay', options, ['engine', 'transact', 'batch', 'pollMs', 'leaseTtlMs', 'onError'])
-    const { engine, transact, batch = 500, pollMs = 25, leaseTtlMs = 10_000, onError } = options
+    checkNames('startOutboxRelay', options, ['engine', 'transact', 'name', 'batch', 'pollMs', 'leaseTtlMs', 'onError'])
+    const { engine, transact, name = 'headrace-outbox', batch = 500, pollMs = 25, leaseTtlMs = 10_000, onError } = options
+    if (!isLog(engine) && typeof engine?.open !== 'function')
+      throw new HeadraceError('option-invalid', 'startOutboxRelay needs an engine, such as sqliteQueue({ file }) or kafkaLog({ url }).')
+    if (typeof name !== 'string' || !/^[\w.-]{1,200}$/.test(name))
+      throw new HeadraceError('option-invalid', 'name of startOutboxRelay must be 1 to 200 letters, digits, dots, dashes or underscores.')
     checkInteger('batch', batch, 1, 10_000)
     checkInteger('pollMs', pollMs, 1, 60_000)
     checkInteger('leaseTtlMs', leaseTtlMs, 100, 3_600_000)
     this.#feed = new OutboxFeed(transact, { batch, pollMs, leaseTtlMs })
+    this.#leaseTtlMs = leaseTtlMs
+    this.#logPublisher = isLog(engine) ? new OutboxLogPublisher(engine, name, this.#feed) : null
     this.#relay = new Relay<OutboxItem>(
       this.#feed,
-      (closed) => new RelayAppender({ validateName: topicNameError, open: (name) => openTopic(engine, name) }, closed),
+      (closed) =>
+        this.#logPublisher ??
+        new RelayAppender({ validateName: topicNameError, open: (topic) => openTopic(engine as QueueEngine, topic) }, closed),
       {
         onTopicBlocked: (topic, cause) => {
           if (cause.code === 'queue-closed') detach(this.close())
@@ -154,9 +175,16 @@ export class OutboxRelay implements AsyncDisposable {
     return this.#feed.drop(position)
   }
 
-  /** Stops the relay. Resolves after the messages in flight have been processed. */
+  /**
+   * Stops the relay. Resolves after the messages in flight have been processed. Messages that Kafka or RocketMQ has not
+   * confirmed within `leaseTtlMs` are left to the next relay.
+   */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
+      if (this.#logPublisher !== null) {
+        await withTimeout(this.#relay.close(), this.#leaseTtlMs)
+        await this.#logPublisher.close()
+      }
       await this.#relay.close()
       await this.#feed.release()
     })

@@ -15,7 +15,7 @@ import type { Database, Row, SqlValue } from '../../databases/contract.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import { HeartbeatAge } from '../../std/async/heartbeat-age.ts'
 
-const ownerTable = 'message_outbox_owner'
+export const ownerTable = 'message_outbox_owner'
 /** The resolution assumed for the database's clock. Some databases report the time in whole seconds. */
 const clockStepMs = 1_000
 
