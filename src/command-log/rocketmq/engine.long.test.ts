@@ -15,6 +15,8 @@ import { refusingAddress } from '../../../test/support/refusing-address.ts'
 import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { checkStatus, type Route, Session } from '../../connections/rocketmq/session.ts'
 import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
+import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
+import { addToOutbox, outboxSchema, startOutboxRelay } from '../../queue/index.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import { injectAtEveryStep, type Fault } from '../../../test/support/every-step.ts'
 import { type RocketmqServer, startRocketmq, startRocketmqProxy } from '../../dev-servers/test-support/servers.ts'
@@ -352,5 +354,23 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
     const entries = await take(await readerOf(logAt(proxy.url), app), 200)
     expect(byCounter(new Set(entries.map(idOf)))).toEqual(byCounter(steps(200, 20).map(({ id }) => id)))
     expect(new Set(entries.map(({ lane }) => lane.split('/')[1])).size).toBe(2)
+  })
+
+  test('publishes an outbox in order per key, past a refused message and a missing topic', async () => {
+    const app = await newApp(broker)
+    const { transact, close } = sqliteTransactions({ file: join(temporaryFolder(), 'shop.sqlite'), schema: outboxSchema.sqlite })
+    afterTest(close)
+    const topic = `${app}.events`
+    const messages = steps(30, 5).map(({ key, id }) => ({ topic, key, id, message: id }))
+    const large = { topic, key: 'c0', id: 'large', message: 'x'.repeat(4 * 1024 ** 2) }
+    const all = [{ topic: 'absent', message: 1 }, ...messages.toSpliced(12, 0, large)]
+    await transact((database) => addToOutbox(database, all, { messageBytesMax: 5 * 1024 ** 2 }))
+    const errors: string[] = []
+    await using relay = startOutboxRelay({ engine: logAt(broker.url), transact, onError: ({ message }) => errors.push(message) })
+    const entries = await take(await eventsReaderOf(broker, app), 30)
+    expect(byCounter(new Set(entries.map(idOf)))).toEqual(byCounter(messages.map(({ id }) => id)))
+    await expect.poll(() => relay.published).toBe(30)
+    expect(await relay.deadLetters()).toMatchObject([{ id: 'large', code: 'message-too-large' }])
+    await expect.poll(() => errors.join()).toContain("could not find the topic 'absent'")
   })
 })
