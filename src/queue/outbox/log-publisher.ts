@@ -63,7 +63,8 @@ export abstract class LogPublisher<Item extends FeedItem> implements RelaySender
       const topicWriter = await this.#topicWriterOf(topic)
       const published = topicWriter.receipts.takePublished(items)
       if (published !== null) return { ...result, published }
-      const page = firstPageOf(items, pageBytesMax, this.#ambiguousIds.get(topic), result)
+      const bytesMax = Math.min(pageBytesMax, topicWriter.writer.pageBytesMax ?? pageBytesMax)
+      const page = firstPageOf(items, bytesMax, this.#ambiguousIds.get(topic), result)
       if (page.size > 0) await this.#publish(topic, topicWriter, page, result)
     } catch (error) {
       result.blockedBy = headraceErrorOf(error, 'engine-failed')

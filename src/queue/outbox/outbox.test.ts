@@ -267,3 +267,13 @@ it('closes while a log does not confirm a page, and keeps the messages', async (
   await relay.close()
   expect(await transact((database) => database.sql`select refused from message_outbox`)).toEqual([{ refused: null }])
 })
+
+it.each([
+  [1, [1, 1, 1]],
+  [60, [2, 1]],
+])('publishes pages within a limit of %i bytes that the writer of a log sets', async (pageBytesMax, expected) => {
+  const publish = vi.fn<LogWriter['publish']>(async () => {})
+  await using relay = startOutboxRelay({ engine: logOf({ pageBytesMax, publish }), transact: await outboxOf(['t', 't', 't']) })
+  await expect.poll(() => relay.published, quickly).toBe(3)
+  expect(publish.mock.calls.map(([events]) => events.length)).toEqual(expected)
+})
