@@ -17,7 +17,7 @@ import { grpcStatus } from '../../connections/grpc.ts'
 import { checkStatus, type Route, type Session } from '../../connections/rocketmq/session.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
-import type { LogEntry } from '../contract.ts'
+import type { LogEntry, LogMessage } from '../contract.ts'
 import { toLogMessage, nameInRocketmq } from './message.ts'
 import { RedeliveryHorizon } from './redelivery-watermark.ts'
 
@@ -152,15 +152,20 @@ export class BrokerTopic {
     if (status?.getCode() !== Code.MESSAGE_NOT_FOUND)
       checkStatus(status, `read the topic '${nameInRocketmq(this.#topic)}' as the group '${group}'`)
     const messages = responses.flatMap((each) => each.getMessage() ?? [])
+    const converted = await Promise.all(messages.map((message) => toLogMessage(this.#topic, this.#queueName(message), message)))
     // Compute the age of the messages from RocketMQ's timestamps only, so that the local clock does not matter.
     const now = msOf(responses.find((each) => each.hasDeliveryTimestamp())?.getDeliveryTimestamp()) ?? Date.now()
     const systemProperties = messages.flatMap((message) => message.getSystemProperties() ?? [])
     const ages = new Map(systemProperties.map((system) => [system.getQueueId(), now - (msOf(system.getStoreTimestamp()) ?? 0)]))
     this.#horizon.recordReceive(this.#queues, { startedAt, busy, ages, hadCapacity: messages.length < messagesMax })
-    return messages.flatMap((message) => this.#deliver(message) ?? [])
+    return messages.flatMap((message, index) => this.#deliver(message, converted[index] as LogMessage) ?? [])
   }
 
-  #deliver(message: definition.Message): Delivery | null {
+  #queueName(message: definition.Message): string {
+    return `${nameInRocketmq(this.#topic)}/${this.route.broker}/${message.getSystemProperties()?.getQueueId()}`
+  }
+
+  #deliver(message: definition.Message, converted: LogMessage): Delivery | null {
     const system = message.getSystemProperties() ?? new definition.SystemProperties()
     const [queue, messageId, handle] = [system.getQueueId(), system.getMessageId(), system.getReceiptHandle() ?? '']
     const name = `${queue} ${system.getQueueOffset()} ${messageId}`
@@ -169,11 +174,10 @@ export class BrokerTopic {
       known.handle = handle
       return null
     }
-    const lane = `${nameInRocketmq(this.#topic)}/${this.route.broker}/${queue}`
     const delivery = {
-      lane,
+      lane: this.#queueName(message),
       position: '',
-      message: toLogMessage(this.#topic, lane, message),
+      message: converted,
       brokerTopic: this,
       name,
       queue,

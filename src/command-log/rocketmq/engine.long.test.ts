@@ -167,6 +167,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       }
       const messages = (await take(await readerOf(logAt(broker.url), app), cases.length)).map(({ message }) => message)
       expect(cases.map(({ given: delivered }, index) => messages[index]?.body?.equals(delivered))).toEqual(cases.map(() => true))
+      expect(messages[3]?.undecodable).toContain('cannot be decompressed')
       expect(new Set(messages.map((message) => /^[!-~]{1,128}$/.exec(message?.id ?? '')?.[0])).size).toBe(cases.length)
     })
 

@@ -1,15 +1,13 @@
 /** Converts names and messages between RocketMQ's format and the types in `command-log/contract.ts`. */
 import { hash } from 'node:crypto'
-import { unzipSync } from 'node:zlib'
 import * as client from 'rocketmq-client-nodejs/dist/util/index.js'
 import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
 import { digestOf } from '../../std/hash.ts'
 import { commandHeaders, type LogEvent, type LogMessage } from '../contract.ts'
+import { decompress } from './compression.ts'
 
 /** The maximum length of a message group name (RocketMQ's ordering key) that a RocketMQ proxy accepts by default, in bytes. */
 const groupBytesMax = 63
-/** The size limit of a compressed body after decompression. It equals the broker's default limit for an uncompressed body. */
-const decompressedBytesMax = 4 * 1024 ** 2
 
 /** Replaces dots with underscores, because RocketMQ does not allow dots in the names of topics and groups. */
 export const nameInRocketmq = (name: string): string => name.replaceAll('.', '_')
@@ -18,7 +16,7 @@ export const nameInRocketmq = (name: string): string => name.replaceAll('.', '_'
  * Converts a RocketMQ message to a `LogMessage`. `topic` is the topic name that the app uses. `queue` is a
  * human-readable name of the queue that holds the message.
  */
-export function toLogMessage(topic: string, queue: string, message: definition.Message): LogMessage {
+export async function toLogMessage(topic: string, queue: string, message: definition.Message): Promise<LogMessage> {
   const system = message.getSystemProperties() ?? new definition.SystemProperties()
   const messageId = system.getMessageId()
   // The producer can choose any message id, so replace an invalid id with its digest.
@@ -29,22 +27,10 @@ export function toLogMessage(topic: string, queue: string, message: definition.M
     if (value !== undefined) headers[name] = value
   }
   const bytes = Buffer.from(message.getBody_asU8())
-  const body = system.getBodyEncoding() === definition.Encoding.GZIP ? decompress(bytes) : bytes
+  const content =
+    system.getBodyEncoding() === definition.Encoding.GZIP ? await decompress(bytes) : { body: bytes.length === 0 ? null : bytes }
   const place = `message ${id}, offset ${system.getQueueOffset()} of ${queue}`
-  return { topic, id, place, key: system.getMessageGroup() ?? '', headers, body: body.length === 0 ? null : body }
-}
-
-/**
- * Decompresses a gzip or zlib message body. Both are accepted, because the RocketMQ proxy also reports gzip for bodies
- * that older clients compressed with zlib. A body that cannot be decompressed is returned unchanged. It is then not
- * valid JSON, so the message becomes a dead event.
- */
-function decompress(bytes: Buffer): Buffer {
-  try {
-    return unzipSync(bytes, { maxOutputLength: decompressedBytesMax })
-  } catch {
-    return bytes
-  }
+  return { topic, id, place, key: system.getMessageGroup() ?? '', headers, ...content }
 }
 
 /**
