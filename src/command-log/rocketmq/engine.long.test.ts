@@ -250,6 +250,8 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
     test.each([
       ['message-too-large', 'a body', { body: 'x'.repeat(4 * 1024 ** 2 + 1) }],
       ['message-too-large', 'headers', { headers: { long: 'x'.repeat(17_000) } }],
+      ['message-invalid', 'a bar in a tag', { headers: { 'rocketmq-tag': 'a|b' } }],
+      ['message-invalid', 'a control character in a key', { headers: { 'rocketmq-keys': 'a\u0001' } }],
       ['message-invalid', 'no body', { body: '' }],
       ['message-invalid', "a header of RocketMQ's own", { headers: { TAGS: 'a' } }],
       ['message-invalid', 'a line break in a header', { headers: { note: 'a\nb' } }],

@@ -44,17 +44,21 @@ export function groupOf({ key, id }: LogEvent): string {
 
 export function toRocketmqMessage(topic: string, event: LogEvent): definition.Message {
   const group = groupOf(event)
+  const { 'rocketmq-tag': tag = '', 'rocketmq-keys': keys = '', ...headers } = event.headers
   const system = new definition.SystemProperties()
     .setMessageId(hash('sha256', event.id).slice(0, 32).toUpperCase())
     .setMessageType(definition.MessageType.FIFO)
     .setMessageGroup(group)
     .setBodyEncoding(definition.Encoding.IDENTITY)
+    // RocketMQ stores the keys of a message as one text, separated by spaces.
+    .setKeysList(wellFormed(`${headers['id'] ?? event.id} ${keys}`).match(/\S+/g) ?? [])
+  if (tag !== '') system.setTag(wellFormed(tag))
   const message = new definition.Message()
     .setTopic(client.createResource(topic))
     .setSystemProperties(system)
     .setBody(Buffer.from(event.body))
   const key = group === event.key || event.key === '' ? {} : { key: encodeURIComponent(wellFormed(event.key)) }
-  for (const [name, value] of Object.entries({ id: event.id, ...key, ...event.headers }))
+  for (const [name, value] of Object.entries({ id: event.id, ...key, ...headers }))
     message.getUserPropertiesMap().set(wellFormed(name), wellFormed(value))
   return message
 }

@@ -23,6 +23,8 @@ const refusals: ReadonlyMap<number | undefined, 'message-too-large' | 'message-i
   [Code.MESSAGE_PROPERTIES_TOO_LARGE, 'message-too-large'],
   [Code.MESSAGE_BODY_EMPTY, 'message-invalid'],
   [Code.ILLEGAL_MESSAGE_GROUP, 'message-invalid'],
+  [Code.ILLEGAL_MESSAGE_TAG, 'message-invalid'],
+  [Code.ILLEGAL_MESSAGE_KEY, 'message-invalid'],
   [Code.ILLEGAL_MESSAGE_PROPERTY_KEY, 'message-invalid'],
 ] as const)
 

@@ -16,7 +16,8 @@ const add = command('counter.add', {
   databases: { counters },
   async run({ id, input, databases }) {
     await databases.counters.insertMany('step', [{ id }])
-    return accept(null, { emit: [{ topic: `${name}.events`, message: input }] })
+    const headers = { 'rocketmq-tag': 'added', 'rocketmq-keys': `${input.name} counters` }
+    return accept(null, { emit: [{ topic: `${name}.events`, message: input, headers }] })
   },
 })
 

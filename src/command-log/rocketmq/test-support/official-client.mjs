@@ -20,10 +20,11 @@ const body = Buffer.from('{"name":"ann","n":1}')
 const properties = new Map([['type', 'counter.add']])
 const { messageId } = await producer.send({ topic: `${app}_commands`, messageGroup: 'ann', properties, body })
 
-const subscriptions = new Map([[`${app}_events`, '*']])
+const subscriptions = new Map([[`${app}_events`, 'added']])
 const consumer = new SimpleConsumer({ ...options, consumerGroup: `${app}-events`, subscriptions, awaitDuration: 5_000 })
 await consumer.startup()
 let event
 while (event === undefined) [event] = await consumer.receive(1, 10_000)
-console.log(JSON.stringify({ messageId, group: event.messageGroup, body: JSON.parse(event.body), hasId: event.properties.has('id') }))
+const { messageGroup: group, tag, keys } = event
+console.log(JSON.stringify({ messageId, group, tag, keys, body: JSON.parse(event.body), id: event.properties.get('id') }))
 process.exit(0)
