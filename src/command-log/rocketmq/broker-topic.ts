@@ -19,6 +19,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 import type { LogEntry, LogMessage } from '../contract.ts'
 import { toLogMessage, nameInRocketmq } from './message.ts'
+import { laneOf, type Positions } from './positions.ts'
 import { RedeliveryHorizon } from './redelivery-watermark.ts'
 
 const { Code } = definition
@@ -40,6 +41,7 @@ export interface BrokerTopicOptions {
   readonly topics: readonly string[]
   readonly group: string
   readonly invisibleMs: number
+  readonly positions: Positions
 }
 
 export interface Delivery extends LogEntry {
@@ -130,6 +132,10 @@ export class BrokerTopic {
     if (redelivered.length > 0) await this.acknowledge(redelivered)
   }
 
+  get #name(): string {
+    return `${nameInRocketmq(this.#topic)}/${this.route.broker}`
+  }
+
   get #queues(): number[] {
     return this.route.queues.map((queue) => queue.getId())
   }
@@ -158,11 +164,12 @@ export class BrokerTopic {
     const systemProperties = messages.flatMap((message) => message.getSystemProperties() ?? [])
     const ages = new Map(systemProperties.map((system) => [system.getQueueId(), now - (msOf(system.getStoreTimestamp()) ?? 0)]))
     this.#horizon.recordReceive(this.#queues, { startedAt, busy, ages, hadCapacity: messages.length < messagesMax })
+    this.#options.positions.recordRead(this.#name, Date.now())
     return messages.flatMap((message, index) => this.#deliver(message, converted[index] as LogMessage) ?? [])
   }
 
   #queueName(message: definition.Message): string {
-    return `${nameInRocketmq(this.#topic)}/${this.route.broker}/${message.getSystemProperties()?.getQueueId()}`
+    return `${this.#name}/${message.getSystemProperties()?.getQueueId()}`
   }
 
   #deliver(message: definition.Message, converted: LogMessage): Delivery | null {
@@ -174,9 +181,13 @@ export class BrokerTopic {
       known.handle = handle
       return null
     }
+    const [offset, storedAt] = [system.getQueueOffset() ?? 0, msOf(system.getStoreTimestamp()) ?? 0]
+    const arrival = { queue: this.#queueName(message), offset, storedAt, groupOffset: groupOffsetOf(handle, offset) }
+    const position = this.#options.positions.advance(arrival)
+    if (position === null) return null
     const delivery = {
-      lane: this.#queueName(message),
-      position: '',
+      lane: laneOf(arrival.queue),
+      position,
       message: converted,
       brokerTopic: this,
       name,
@@ -188,6 +199,12 @@ export class BrokerTopic {
     return delivery
   }
 }
+
+/**
+ * Apache RocketMQ begins a receipt handle with the offset that the consumer group had when the request arrived. The
+ * protocol does not specify this format, so any other handle yields the offset of the message itself.
+ */
+const groupOffsetOf = (handle: string, offset: number): number => Math.min(offset, Number(/^(\d+) \d{13} /.exec(handle)?.[1] ?? offset))
 
 const resourceOf = (topic: string): definition.Resource => client.createResource(nameInRocketmq(topic))
 

@@ -31,6 +31,7 @@ import {
   newApp,
   publish,
   readerOf,
+  readMessages,
   skipped,
   step,
   steps,
@@ -38,7 +39,10 @@ import {
   urlAt,
 } from './test-support/harness.ts'
 import { toRocketmqMessage } from './message.ts'
+import { Positions } from './positions.ts'
 import { BrokerTopic } from './broker-topic.ts'
+
+const onlyWithAll = repeatCount({ some: 0, all: 1 }) > 0 ? '' : ' (skipped: runs with HEADRACE_CASES=all)'
 
 describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
   let broker: RocketmqServer
@@ -65,7 +69,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
 
   async function readFor(reader: LogReader, ms: number): Promise<LogEntry[]> {
     const entries: LogEntry[] = []
-    for (const until = performance.now() + ms; performance.now() < until; ) entries.push(...(await reader.read()))
+    for (const until = performance.now() + ms; performance.now() < until; ) entries.push(...(await readMessages(reader)))
     return entries
   }
 
@@ -193,7 +197,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       while (reader.trouble === null) await reader.read()
       proxy.heal()
       await publish(logAt(broker.url), `${app}.commands`, steps(1, 1))
-      while (reader.trouble?.code !== 'engine-refused') expect(await reader.read()).toEqual([])
+      while (reader.trouble?.code !== 'engine-refused') expect(await readMessages(reader)).toEqual([])
       expect(await readFor(reader, 600)).toEqual([])
     })
 
@@ -202,7 +206,8 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       const session = new Session(rocketmqUrl(broker.url, []), 30_000)
       afterTest(() => session.lifetime.end())
       const [route] = (await session.routes(`${app}_commands`, 'read')) as [Route]
-      const source = new BrokerTopic(session, { topics: [], group: app, invisibleMs: 10_000 }, `${app}.commands`, route)
+      const positions = new Positions({ app, positions: new Map() })
+      const source = new BrokerTopic(session, { topics: [], group: app, invisibleMs: 10_000, positions }, `${app}.commands`, route)
       source.join = async () => 0
       await expect(source.receive()).rejects.toThrow(`RocketMQ could not read the topic '${app}_commands'`)
     })
@@ -215,6 +220,74 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       await broker.makeGroup(app, { retries: 16 })
       await readerOf(logAt(broker.url), app)
       expect(notices).toMatchObject([{ app, level: 'warn', message: expect.stringContaining('after 17 deliveries') }])
+    })
+  })
+
+  describe('a gap', () => {
+    /** Creates an app with one queue. Each call of `start` runs the app on the same home. */
+    async function scene(server: RocketmqServer) {
+      const name = await newApp(server, 1)
+      const dataDir = temporaryFolder()
+      const notices = collectEvents('headrace:notice')
+      const applied: number[] = []
+      const input = z.object({ n: z.number() })
+      const add = command('counter.add', { input, key: () => 'one', run: async ({ input: { n } }) => accept(applied.push(n)) })
+      return {
+        name,
+        applied,
+        errors: () => notices.filter(({ app, level }) => app === name && level === 'error').map(({ message }) => message),
+        send: (count: number, from: number) => publish(logAt(server.url), `${name}.commands`, steps(count, 1, from)),
+        start: (query = '') =>
+          startForTest(defineApp({ name, commands: [add], dataDir, queue: logAt(`${server.url}?invisibleMs=2000${query}`) })),
+      }
+    }
+    const pollOptions = { timeout: 60_000 }
+
+    test('stops the reading across restarts, until a start with passGap', async () => {
+      const { name, applied, errors, send, start } = await scene(broker)
+      await send(2, 0)
+      const first = await start()
+      await expect.poll(() => applied, pollOptions).toEqual([0, 1])
+      await first.stop()
+      await send(5, 2)
+      await broker.moveGroup(name, `${name}_commands`, 5)
+      for (const count of [1, 2]) {
+        const app = await start()
+        await expect.poll(() => errors().length, pollOptions).toBe(count)
+        await app.stop()
+      }
+      expect(errors()[1]).toContain(`Offsets 2 to 4 of ${name}_commands/`)
+      expect(applied).toEqual([0, 1])
+      await start(`&${/passGap=\S+/.exec(errors()[0] ?? '')?.[0]}`)
+      await expect.poll(() => applied, pollOptions).toEqual([0, 1, 5, 6])
+    })
+
+    // A broker deletes nothing during its first minute.
+    test.skipIf(onlyWithAll !== '')(`is found after retention has deleted messages${onlyWithAll}`, { timeout: 600_000 }, async () => {
+      const server = await startRocketmq({ settings: { mappedFileSizeCommitLog: 1024 ** 2, cleanResourceInterval: 500 } })
+      afterTest(() => server.stop())
+      const [emptied, withoutPosition] = [await scene(server), await scene(server)]
+      await emptied.send(1, 0)
+      const first = await emptied.start()
+      await expect.poll(() => emptied.applied, pollOptions).toEqual([0])
+      await first.stop()
+      await emptied.send(3, 1)
+      await withoutPosition.send(3, 0)
+      await server.moveGroup(withoutPosition.name, `${withoutPosition.name}_commands`, 1)
+      const padding = steps(3, 1).map((event) => ({ ...event, body: 'x'.repeat(600_000) }))
+      await publish(logAt(server.url), `${emptied.name}.events`, padding)
+      await withoutPosition.send(1, 3)
+      await server.expire(`${withoutPosition.name}_commands`)
+
+      await emptied.start()
+      const stopped = await withoutPosition.start()
+      await expect.poll(() => withoutPosition.errors()[0], pollOptions).toContain('Offsets 1 to 2 of')
+      await stopped.stop()
+      await withoutPosition.start(`&${/passGap=\S+/.exec(withoutPosition.errors()[0] ?? '')?.[0]}`)
+      await withoutPosition.send(1, 4)
+      await expect.poll(() => withoutPosition.applied, pollOptions).toEqual([3, 4])
+      await emptied.send(1, 4)
+      await expect.poll(() => emptied.errors()[0], pollOptions).toContain('Offsets 1 to 3 of')
     })
   })
 
@@ -336,7 +409,6 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
     })
   })
 
-  const onlyWithAll = repeatCount({ some: 0, all: 1 }) > 0 ? '' : ' (skipped: runs with HEADRACE_CASES=all)'
   test.skipIf(onlyWithAll !== '')(`reads and writes a topic on two brokers${onlyWithAll}`, { timeout: 600_000 }, async () => {
     const second = await startRocketmq({ clusterPeer: broker })
     afterTest(() => second.stop())

@@ -6,6 +6,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { commandTopic, type LogCapabilities, type LogEngine } from '../contract.ts'
 import { nameInRocketmq } from './message.ts'
+import { Positions } from './positions.ts'
 import { RocketmqReader } from './reader.ts'
 import { openWriter } from './writer.ts'
 
@@ -29,6 +30,11 @@ export interface RocketmqLogOptions {
    * lowest value that a proxy accepts by default.
    */
   readonly invisibleMs?: number | undefined
+  /**
+   * Resumes reading after a 'log-gap' error, without the missing commands. Use the value from the error message. The
+   * value has no effect on later starts.
+   */
+  readonly passGap?: string | undefined
   /** The longest wait for one response from a proxy, in milliseconds. Default: 10,000. */
   readonly timeoutMs?: number | undefined
 }
@@ -38,7 +44,7 @@ const limitTable = {
   timeoutMs: numberOption(10_000, 1_000, 300_000, 'Longest wait for one response from a proxy.'),
 }
 
-const optionNames = ['topics', 'group', 'invisibleMs', 'timeoutMs']
+const optionNames = ['topics', 'group', 'invisibleMs', 'passGap', 'timeoutMs']
 
 /**
  * Creates a log engine that reads commands from RocketMQ 5 and publishes events to it. Pass it as the `queue` option of
@@ -54,6 +60,7 @@ export function rocketmqLog(options: RocketmqLogOptions): LogEngine {
   const { invisibleMs, timeoutMs } = checkBounds(limitTable, { invisibleMs: numberOf('invisibleMs'), timeoutMs: numberOf('timeoutMs') })
   const configuredTopics = options.topics ?? url.parameters.get('topics')?.split(',')
   const group = options.group ?? url.parameters.get('group')
+  const passGap = options.passGap ?? url.parameters.get('passGap')
   if (configuredTopics !== undefined) checkTopics(configuredTopics)
   if (group !== undefined) checkName('group', group)
   const commandTopics = (app: string): readonly string[] => configuredTopics ?? [commandTopic(app)]
@@ -73,9 +80,15 @@ export function rocketmqLog(options: RocketmqLogOptions): LogEngine {
     engine: 'rocketmq',
     capabilities: rocketmqLogCapabilities,
     commandTopics,
-    reader: ({ app }) =>
+    reader: ({ app, positions }) =>
       withSession((session) =>
-        RocketmqReader.open(session, { app, topics: commandTopics(app), group: nameInRocketmq(group ?? app), invisibleMs }),
+        RocketmqReader.open(session, {
+          app,
+          topics: commandTopics(app),
+          group: nameInRocketmq(group ?? app),
+          invisibleMs,
+          positions: new Positions({ app, positions, passGap }),
+        }),
       ),
     writer: ({ topic }) => withSession((session) => openWriter(session, nameInRocketmq(topic))),
     close: async () => lifetime.end(),

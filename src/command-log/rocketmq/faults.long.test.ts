@@ -101,7 +101,8 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     await expect.poll(newDeadLetters, pollOptions).toMatchObject([{ topic: `${app}.commands`, key: 'c', code: 'body-not-json' }])
   })
 
-  test.each(['log.after-commit:2', 'log.after-page:1'])(
+  // The first two commits may contain only positions.
+  test.each(['log.after-commit:3', 'log.after-page:1'])(
     'neither loses nor repeats a command when the owner is killed at %s',
     async (point) => {
       const { node, send, applied, mustHave } = await scene()

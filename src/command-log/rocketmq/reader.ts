@@ -85,6 +85,7 @@ export class RocketmqReader implements LogReader {
 
   get trouble(): HeadraceError | null {
     if (this.#lifetime.isClosed) return closedError()
+    if (this.#options.positions.isStopped) return this.#options.positions.stopError
     return this.#refreshError ?? [...this.#readStates.values()].find(({ error }) => error !== null)?.error ?? null
   }
 
@@ -94,17 +95,19 @@ export class RocketmqReader implements LogReader {
       await this.#wakeup.wait({ signal: this.#lifetime.signal, ms: retryMs })
     }
     if (this.#lifetime.isClosed) return []
-    const entries = this.#entries
+    const entries = [...this.#options.positions.takeEntries(), ...this.#entries]
     this.#entries = []
     const at = Math.min(...[...this.#readStates.values()].map(({ settledAt }) => settledAt))
-    this.settledAt = Number.isFinite(at) ? at : null
+    // The messages after a gap were received but not returned, so their redelivery is still to come.
+    if (!this.#options.positions.isStopped) this.settledAt = Number.isFinite(at) ? at : null
     this.#startReceives()
     return entries
   }
 
   async acknowledge(entries: readonly LogEntry[]): Promise<void> {
     if (this.#lifetime.isClosed) return
-    const byBrokerTopic = groupBy(entries as readonly Delivery[], ({ brokerTopic }) => brokerTopic)
+    const delivered = entries.filter((entry): entry is Delivery => entry.message !== null)
+    const byBrokerTopic = groupBy(delivered, ({ brokerTopic }) => brokerTopic)
     await this.#lifetime.track(Promise.all([...byBrokerTopic].map(([source, deliveries]) => source.acknowledge(deliveries))))
   }
 
@@ -116,7 +119,7 @@ export class RocketmqReader implements LogReader {
   }
 
   #startReceives(): void {
-    if (this.#lifetime.isClosed) return
+    if (this.#lifetime.isClosed || this.#options.positions.isStopped) return
     for (const readState of this.#readStates.values()) if (!readState.isBusy) detach(this.#receive(readState))
     if (this.#refreshedAt !== null && performance.now() - this.#refreshedAt >= (this.trouble === null ? routeRefreshMs : retryMs))
       detach(this.#refreshRoutes())

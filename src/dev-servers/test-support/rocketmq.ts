@@ -23,10 +23,19 @@ export const rocketmqArtifacts: readonly string[] = [
 const startTimeoutMs = 120_000
 const stopTimeoutMs = 120_000
 const adminMsMax = 30_000
+const expireMsMax = 180_000
 const proxyReady = /rocketmq-proxy startup successfully/
 const accessKey = 'key-of-tests'
 /** The request codes of RocketMQ's native protocol. */
-const requestCodes = { updateTopic: 17, updateSettings: 25, route: 105, updateGroup: 200 }
+const requestCodes = {
+  updateTopic: 17,
+  updateSettings: 25,
+  route: 105,
+  updateGroup: 200,
+  topicStatus: 202,
+  resetOffset: 222,
+  deleteExpired: 329,
+}
 
 export interface RocketmqServer extends Server {
   /** The port of the name server, and the secret that the connection URL contains. */
@@ -35,6 +44,10 @@ export interface RocketmqServer extends Server {
   makeTopic(name: string, options?: { readonly type?: 'FIFO' | 'NORMAL' | undefined; readonly queues?: number | undefined }): Promise<void>
   /** Creates a consumer group. Default: ordered delivery, with a million retries. */
   makeGroup(name: string, options?: { readonly isOrdered?: boolean | undefined; readonly retries?: number | undefined }): Promise<void>
+  /** Sets the offset of a consumer group in the first queue of a topic. */
+  moveGroup(group: string, topic: string, offset: number): Promise<void>
+  /** Deletes all files of the commit log except the newest, and waits until a queue of `topic` has lost messages. */
+  expire(topic: string): Promise<void>
 }
 
 export interface RocketmqServerOptions {
@@ -42,12 +55,14 @@ export interface RocketmqServerOptions {
   readonly tls?: { readonly certificate: string; readonly key: string } | undefined
   /** An existing broker. If set, the new broker registers with the same name server, under the address 127.0.0.2. */
   readonly clusterPeer?: RocketmqServer | undefined
+  /** Further settings for `broker.conf`. */
+  readonly settings?: object | undefined
 }
 
 /** Returns null if RocketMQ can run on this machine, and otherwise a description of the missing requirement. */
 export const rocketmqMissing = (): string | null => javaMissing(rocketmqArtifacts)
 
-export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions = {}): Promise<RocketmqServer> {
+export async function startRocketmq({ tls, clusterPeer, settings }: RocketmqServerOptions = {}): Promise<RocketmqServer> {
   const jars = await classPath(rocketmqArtifacts)
   const nameServer = clusterPeer === undefined ? await startNameServer(jars) : null
   const cluster = clusterPeer?.cluster ?? { port: nameServer?.port ?? 0, secret: randomBytes(12).toString('hex') }
@@ -65,7 +80,7 @@ export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions 
         ports = { broker: await freeBrokerPort(), replicas: await freePort(), remoting: await freePort() }
       },
       command(directory, port) {
-        writeSettings(join(directory, 'broker.conf'), brokerSettings(directory, host, ports, cluster.secret))
+        writeSettings(join(directory, 'broker.conf'), { ...brokerSettings(directory, host, ports, cluster.secret), ...settings })
         writeFileSync(join(directory, 'proxy.json'), JSON.stringify(proxySettings(port, ports.remoting, tls)))
         const args = ['-pm', 'local', '-n', `127.0.0.1:${cluster.port}`, '-bc', 'broker.conf', '-pc', 'proxy.json']
         return javaCommand(jars, directory, 'proxy', ['-Xmx768m', 'org.apache.rocketmq.proxy.ProxyStartup', ...args])
@@ -101,6 +116,17 @@ export async function startRocketmq({ tls, clusterPeer }: RocketmqServerOptions 
     async makeGroup(groupName: string, { isOrdered = true, retries = 1_000_000 } = {}) {
       const group = { groupName, consumeMessageOrderly: isOrdered, retryMaxTimes: retries }
       await sendAdminRequest(host, ports.broker, requestCodes.updateGroup, {}, JSON.stringify(group))
+    },
+    async moveGroup(group: string, topic: string, offset: number) {
+      const fields = { group, topic, queueId: '0', offset: `${offset}`, timestamp: '0', isForce: 'true' }
+      await sendAdminRequest(host, ports.broker, requestCodes.resetOffset, fields)
+    },
+    async expire(topic: string) {
+      await sendAdminRequest(host, ports.broker, requestCodes.updateSettings, {}, 'fileReservedTime=0')
+      await sendAdminRequest(host, ports.broker, requestCodes.deleteExpired, {})
+      for (const deadline = performance.now() + expireMsMax; performance.now() < deadline; await pause(500))
+        if (/"minOffset":[1-9]/.test(await sendAdminRequest(host, ports.broker, requestCodes.topicStatus, { topic }))) return
+      throw new Error(`RocketMQ has deleted no message of '${topic}' after ${expireMsMax} ms`)
     },
     // Kill the processes, because a graceful shutdown takes seconds and the data is deleted anyway.
     async stop() {

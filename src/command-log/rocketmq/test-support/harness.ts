@@ -62,12 +62,16 @@ export async function publish(log: LogEngine, topic: string, events: readonly Lo
 
 export const idOf = ({ message }: LogEntry): string => message?.headers['id'] ?? message?.id ?? ''
 
+/** Reads once, and leaves out the entries that only store a position. */
+export const readMessages = async (reader: LogReader): Promise<LogEntry[]> =>
+  (await reader.read()).filter(({ message }) => message !== null)
+
 /** Reads until `count` distinct message ids have arrived. Acknowledges the messages unless `keeps` is true. */
 export async function take(reader: LogReader, count: number, { keeps = false } = {}): Promise<LogEntry[]> {
   const taken: LogEntry[] = []
   for (const until = performance.now() + maxElapsedMs; new Set(taken.map(idOf)).size < count; ) {
     if (performance.now() > until) throw new Error(`${taken.length} of ${count} messages arrived; problem: ${reader.trouble?.message}`)
-    const entries = await reader.read()
+    const entries = await readMessages(reader)
     taken.push(...entries)
     if (!keeps) await reader.acknowledge?.(entries)
   }
