@@ -78,6 +78,8 @@ export interface LogReader {
   readonly trouble: HeadraceError | null
   /** The number of messages that were waiting in the log at the last read, or null if the engine cannot determine it. */
   readonly behind: number | null
+  /** The age of the oldest message that is being read, in milliseconds. 0 if there is no such message, and null while the age is unknown. */
+  readonly lagMs?: number | null | undefined
   /**
    * The time up to which redeliveries are complete, as a value of `performance.now()`. A message that any consumer
    * received from the log before this time has either been redelivered already or will never be redelivered. Infinity
@@ -92,8 +94,8 @@ export interface LogEntry {
   /** The Kafka partition or RocketMQ queue within which this entry is ordered. */
   readonly lane: string
   /**
-   * The position from which reading the log resumes after this log entry, in an engine-specific format. It is '' if the
-   * log lacks the `positions` capability.
+   * The position from which reading the log resumes after this log entry, in an engine-specific format. A log without
+   * the `positions` capability may use it to detect skipped messages. Home does not store the position ''.
    */
   readonly position: string
   /**

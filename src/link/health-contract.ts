@@ -31,6 +31,8 @@ export interface LimitMetrics {
 export interface LogHealthMetrics {
   /** The number of messages waiting in the log. Null if the number is not known yet, or if the log does not report it. */
   readonly behind: number | null
+  /** The age of the oldest message that is being read, in milliseconds. Missing if the log does not report the age. */
+  readonly lagMs?: number | undefined
   /** How long reading from the log has been failing, in milliseconds. 0 while reading succeeds. */
   readonly troubleMs: number
 }

@@ -134,8 +134,11 @@ export function createHealthGauges(
     },
     ({ owner }) => singleSeries(owner?.unparkedMs, 1_000),
   )
-  gauge({ name: 'headrace_log_behind_messages', help: 'Messages that are waiting in the log (Kafka or RocketMQ).' }, ({ owner }) =>
+  gauge({ name: 'headrace_log_behind_messages', help: 'Messages that are waiting in the log (Kafka).' }, ({ owner }) =>
     singleSeries(owner?.log?.behind),
+  )
+  gauge({ name: 'headrace_log_lag_seconds', help: 'Age of the oldest message that is being read from the log (RocketMQ).' }, ({ owner }) =>
+    singleSeries(owner?.log?.lagMs, 1_000),
   )
   gauge(
     { name: 'headrace_log_trouble_seconds', help: 'How long commands could not be read from the log, or from a part of the log.' },

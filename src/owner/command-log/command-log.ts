@@ -110,7 +110,11 @@ export class CommandLog {
 
   get healthMetrics(): LogHealthMetrics {
     const behind = this.#reader?.behind ?? null
-    return { behind: behind === null ? null : behind + this.#readSerial - this.#lanes.serial, troubleMs: this.problem?.ms ?? 0 }
+    return {
+      behind: behind === null ? null : behind + this.#readSerial - this.#lanes.serial,
+      lagMs: this.#reader?.lagMs ?? undefined,
+      troubleMs: this.problem?.ms ?? 0,
+    }
   }
 
   /** True if home should commit now, even without any command, to store how far the log has been read. */
