@@ -50,6 +50,8 @@ export interface Delivery extends LogEntry {
   readonly name: string
   readonly queue: number
   readonly messageId: string
+  /** The time at which the broker stored the message, as a value of `performance.now()`. */
+  readonly waitingSince: number
   /**
    * The handle with which RocketMQ identifies the latest delivery of this message (its receipt handle). Only the latest
    * delivery of a message can be acknowledged.
@@ -69,6 +71,8 @@ export class BrokerTopic {
    */
   readonly #unacknowledged = new Map<string, Delivery>()
   #joinedAt = Number.NEGATIVE_INFINITY
+  /** The age of the oldest message in the last response. It keeps the lag steady between an acknowledgement and the next response. */
+  #receivedAgeMs = 0
 
   constructor(session: Session, options: BrokerTopicOptions, topic: string, route: Route) {
     this.route = route
@@ -80,6 +84,11 @@ export class BrokerTopic {
 
   get settledAt(): number {
     return this.#horizon.at(this.#queues)
+  }
+
+  get lagMs(): number {
+    const now = performance.now()
+    return [...this.#unacknowledged.values()].reduce((ms, { waitingSince }) => Math.max(ms, now - waitingSince), this.#receivedAgeMs)
   }
 
   /**
@@ -163,16 +172,17 @@ export class BrokerTopic {
     const now = msOf(responses.find((each) => each.hasDeliveryTimestamp())?.getDeliveryTimestamp()) ?? Date.now()
     const systemProperties = messages.flatMap((message) => message.getSystemProperties() ?? [])
     const ages = new Map(systemProperties.map((system) => [system.getQueueId(), now - (msOf(system.getStoreTimestamp()) ?? 0)]))
+    this.#receivedAgeMs = Math.max(0, ...systemProperties.map((system) => now - (msOf(system.getStoreTimestamp()) ?? now)))
     this.#horizon.recordReceive(this.#queues, { startedAt, busy, ages, hadCapacity: messages.length < messagesMax })
     this.#options.positions.recordRead(this.#name, Date.now())
-    return messages.flatMap((message, index) => this.#deliver(message, converted[index] as LogMessage) ?? [])
+    return messages.flatMap((message, index) => this.#deliver(message, converted[index] as LogMessage, now) ?? [])
   }
 
   #queueName(message: definition.Message): string {
     return `${this.#name}/${message.getSystemProperties()?.getQueueId()}`
   }
 
-  #deliver(message: definition.Message, converted: LogMessage): Delivery | null {
+  #deliver(message: definition.Message, converted: LogMessage, deliveredAt: number): Delivery | null {
     const system = message.getSystemProperties() ?? new definition.SystemProperties()
     const [queue, messageId, handle] = [system.getQueueId(), system.getMessageId(), system.getReceiptHandle() ?? '']
     const name = `${queue} ${system.getQueueOffset()} ${messageId}`
@@ -193,6 +203,7 @@ export class BrokerTopic {
       name,
       queue,
       messageId,
+      waitingSince: performance.now() - (deliveredAt - storedAt),
       handle,
     }
     this.#unacknowledged.set(name, delivery)

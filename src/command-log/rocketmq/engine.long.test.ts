@@ -20,6 +20,7 @@ import { addToOutbox, outboxSchema, startOutboxRelay } from '../../queue/index.t
 import { accept, command, defineApp } from '../../index.ts'
 import { injectAtEveryStep, type Fault } from '../../../test/support/every-step.ts'
 import { type RocketmqServer, startRocketmq, startRocketmqProxy } from '../../dev-servers/test-support/servers.ts'
+import { pause } from '../../std/async/backoff.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import type { LogEntry, LogReader } from '../contract.ts'
 import { rocketmqLog } from './engine.ts'
@@ -136,6 +137,19 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       expect(reader.settledAt).toBeLessThan(performance.now())
     })
 
+    test.concurrent('reports the age of its oldest message as the lag, until the topic has no more messages', async () => {
+      const startedAt = performance.now()
+      const app = await appWith(1, 1)
+      await pause(1_000)
+      const reader = await readerOf(logAt(broker.url), app)
+      const delivered = await take(reader, 1, { keeps: true })
+      await pause(1_000)
+      expect(reader.lagMs).toBeGreaterThan(1_900)
+      expect(reader.lagMs).toBeLessThan(performance.now() - startedAt)
+      await reader.acknowledge?.(delivered)
+      while (reader.lagMs !== 0) await reader.acknowledge?.(await reader.read())
+    })
+
     test.concurrent('reads several topics, and reports each topic under the name that the app uses', async () => {
       const app = await appWith(1, 1)
       const log = logAt(broker.url, { topics: [`${app}.commands`, `${app}_events`] })
@@ -182,6 +196,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       proxy.cut()
       while (reader.trouble === null) await reader.read()
       expect(reader.trouble).toMatchObject({ code: 'engine-unavailable' })
+      expect(reader.lagMs).toBeNull()
       proxy.heal()
       await publish(logAt(broker.url), `${app}.commands`, steps(3, 1))
       await take(reader, 3)

@@ -83,6 +83,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const other = await promisify(execFile)(process.execPath, [script('official-client.mjs'), broker.url, app], { timeout: 120_000 })
     const { messageId, id, ...event } = JSON.parse(other.stdout)
     expect(event).toEqual({ group: 'ann', body: { name: 'ann', n: 1 }, tag: 'added', keys: [id, 'ann', 'counters'] })
+    await expect.poll(async () => (await fetch(`${url}/metrics`)).text(), pollOptions).toMatch(/^headrace_log_lag_seconds\S* \d/m)
 
     const broken = [{ body: '{' }, { headers: {} }, { headers: { type: 'no.such' } }, { body: '{"name":1}' }, { body: ' '.repeat(300_000) }]
     await send([step('c', 1), ...broken.map((odd, index) => ({ ...step('c', 10 + index), ...odd })), step('c', 1), step('c', 2)])

@@ -89,6 +89,10 @@ export class RocketmqReader implements LogReader {
     return this.#refreshError ?? [...this.#readStates.values()].find(({ error }) => error !== null)?.error ?? null
   }
 
+  get lagMs(): number | null {
+    return this.trouble === null ? Math.max(...[...this.#readStates.values()].map(({ brokerTopic }) => brokerTopic.lagMs)) : null
+  }
+
   async read(): Promise<LogEntry[]> {
     if (this.#entries.length === 0) {
       this.#startReceives()
