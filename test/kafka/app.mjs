@@ -11,6 +11,7 @@ const topic = `${name}.done`
 const step = command('step', {
   input: z.object({ key: z.string(), n: z.number() }).refine(({ key }) => key !== 'exits in its check' || process.exit(1)),
   key: ({ key }) => key,
+  partitionBy: 'key',
   databases: { book },
   retries: 1,
   timeoutMs: 30_000,
