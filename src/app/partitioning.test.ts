@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
+import { rocketmqLog } from '../command-log/rocketmq/engine.ts'
 import { mysql } from '../databases/mysql/database.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
@@ -40,7 +41,8 @@ describe('an app with partitions', () => {
   it.each<[string, () => unknown, RegExp]>([
     ['several databases', () => define({ file, wallet: postgres('wallet', { url: a }) }), /several databases \(shop, wallet\)/],
     ['MySQL', () => define({ shop: mysql('shop', { url: 'mysql://db/a' }) }), /need PostgreSQL or SQLite/],
-    ['a queue in front', () => define({ file }, { queue: postgresQueue({ url: b }) }), /Remove queue/],
+    ['a queue in front', () => define({ file }, { queue: postgresQueue({ url: b }) }), /not from postgres. Remove queue/],
+    ['a log without positions', () => define({ file }, { queue: rocketmqLog({ url: 'rocketmq://proxy:8081' }) }), /not from rocketmq/],
     ['a command without a rule', () => define({}, { commands: [write({}, 'shop'), other] }), /command 'other' has no partitionBy/],
     ['a query that selects no file', () => define({ file }, { queries: [read({ file })] }), /query 'read' has no partitionBy/],
     ['a function as the rule', () => define({}, { partitionBy: (() => 'a') as never }), /must be 'tenant', or the name/],

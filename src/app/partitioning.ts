@@ -1,4 +1,5 @@
 /** Validates the options `partitions` and `partitionBy` of an app, and the features that the app combines with them. */
+import type { LogEngine } from '../command-log/contract.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { serverDatabaseOf } from '../databases/server-database.ts'
@@ -13,8 +14,8 @@ interface Definition {
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly queries: ReadonlyMap<string, AnyQuery>
   readonly databases: readonly DatabaseHandle[]
-  readonly queue: unknown
-  readonly log?: unknown
+  readonly queue: { readonly engine: string } | null
+  readonly log?: LogEngine | null | undefined
 }
 
 /** Returns the handles of the app's shards, in order, or undefined if the app has no shards. */
@@ -48,9 +49,11 @@ export function checkPartitionable({ commands, queries, databases, queue, log = 
   const other = databases.find(({ engine }) => engine !== 'postgres' && engine !== 'sqlite')
   if (other !== undefined)
     refuse(`Partitions need PostgreSQL or SQLite, but '${other.name}' is ${other.engine}. Run the app without partitions.`)
-  if (queue !== null || log !== null)
+  // Every partition reads all messages, which is possible only if the partition stores its own positions.
+  const source = queue ?? (log?.capabilities.positions === false ? log : null)
+  if (source !== null)
     refuse(
-      'Partitions cannot be combined with a queue or a log in front of the app. Remove queue and --queue. Events can go to events.queue.',
+      `Partitions can read commands from Kafka, but not from ${source.engine}. Remove queue and --queue. Events can go to events.queue.`,
     )
   const remedy = "Add partitionBy: 'tenant', or the name of a field of its input. partitionBy of the app sets the default."
   for (const { name, options } of commands.values())

@@ -82,7 +82,10 @@ export interface FollowUpChanges {
   readonly insert: readonly StoredFollowUp[]
   /** The new state of the app's schedules, as text in a format that the owner defines. */
   readonly schedules?: string | undefined
-  /** Replaces the text that `Home.positions` returns. A partition uses it to record what it has received from the other partitions. */
+  /**
+   * Replaces the text that `Home.positions` returns, unless the same commit has `BatchRecord.positions`. A partition uses
+   * it to record what it has received from the other partitions.
+   */
   readonly positions?: string | undefined
   /** If true, home records its current location as the place where `perform` may be called (see `FollowUpSummary.location`). */
   readonly allowsPerform?: boolean | undefined

@@ -39,6 +39,19 @@ export interface Partition {
   readonly sealedSchemas?: readonly string[]
 }
 
+/** The position in one lane of each partition of an earlier generation. Null if the partition had not begun the lane. */
+export type InheritedPositions = readonly (string | null)[]
+
+/** What a partition stores about the log that it reads commands from. See `owner/command-log/partition-share.ts`. */
+export interface PartitionLogState {
+  /** The read position in each lane. */
+  readonly positions: Readonly<Record<string, string>>
+  /** For each lane, the earlier generations in which some partition had read further. */
+  readonly inherited?: Readonly<Record<string, readonly InheritedPositions[]>>
+  /** True from a change of the count until the partition has read the log's backlog. The sealed homes keep their outcomes meanwhile. */
+  readonly isCatchingUp?: boolean
+}
+
 /** The node and the owner that a sealed home records. No node can have this name. */
 export const sealedOwner = '(sealed)'
 

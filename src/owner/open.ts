@@ -112,7 +112,14 @@ export async function openOwner({
     })
     for (const batch of inherited) await withholdInherited(batch, { home, queries, callers: backlog.callers, performs: followUps.performs })
     const queues = await openQueues(
-      { definition, backlog, home, checkOwnership: dependencies.checkOwnership, watch: dependencies.watch?.queue },
+      {
+        definition,
+        backlog,
+        home,
+        checkOwnership: dependencies.checkOwnership,
+        watch: dependencies.watch?.queue,
+        partitionStore: followUps.crossPartition,
+      },
       isFirst,
     )
     const resendWindowMs = isFirst ? 0 : unavailableMsMax

@@ -221,7 +221,9 @@ export class Agent implements RunningApp {
   #failIfFatal(error: HeadraceError): boolean {
     const { definition } = this.#options
     const isStarting = this.#state === 'starting'
-    if (homeServerOf(definition) !== undefined && (!isStarting || error.retryable || error.code === 'home-sealed')) return false
+    // A log that has never been reached fails the start, because its address is probably wrong.
+    const isTransient = (error.retryable && error.details?.['isFirstStart'] !== true) || error.code === 'home-sealed'
+    if (homeServerOf(definition) !== undefined && (!isStarting || isTransient)) return false
     this.#failure ??= error
     if (isStarting) return true
     this.#state = 'failed'

@@ -4,7 +4,9 @@
  * another partition. It increments the payee's counter.
  *
  *   COUNTERS_URLS   one URL for shared tables, several for shards, none for SQLite files
- *   EVENTS_QUEUE    a Kafka URL or a SQLite file. Each increment then emits an event to EVENTS_TOPIC.
+ *   COUNTERS_APP    the name of the app
+ *   EVENTS_TOPIC    Each increment emits an event to this topic.
+ *   EVENTS_QUEUE    a Kafka URL or a SQLite file for the events. Default: the log of --queue.
  *   FEATURES        'perform' and 'greet' each add commands
  */
 import { accept, command, defineApp, followUp, query, table } from 'headrace'
@@ -110,12 +112,13 @@ if (FEATURES.includes('perform')) {
 }
 
 async function eventQueue() {
+  if (EVENTS_QUEUE === undefined) return undefined
   if (!EVENTS_QUEUE.startsWith('kafka:')) return sqliteQueue({ file: EVENTS_QUEUE })
   return (await import('headrace/kafka')).kafkaLog({ url: EVENTS_QUEUE })
 }
 
 export default defineApp({
-  name: 'counters',
+  name: process.env.COUNTERS_APP ?? 'counters',
   commands,
   queries: [count],
   partitions: Number(PARTITION_COUNT),

@@ -3,7 +3,8 @@ import type { Definition } from '../../app/definition.ts'
 import { routingRulesOf } from '../../app/partitioning.ts'
 import { checkRouting, partitionOfValue, routingValueIn } from '../../app/routing.ts'
 import type { ResizeTarget } from '../../home/resize/contract.ts'
-import { asReceived, type ExchangeState, isAfterMark } from '../../owner/follow-ups/cross-partition.ts'
+import { inheritLogState } from '../../owner/command-log/partition-share.ts'
+import { asReceived, type ExchangeState, initialState, isAfterMark } from '../../owner/follow-ups/cross-partition.ts'
 
 /** The app must have passed `checkPartitionable`. */
 export function resizeTargetOf(definition: Definition, count: number): ResizeTarget {
@@ -26,5 +27,16 @@ export function resizeTargetOf(definition: Definition, count: number): ResizeTar
       const mark = targetState === null ? undefined : (JSON.parse(targetState) as ExchangeState).received[from]
       return isAfterMark(row, mark) ? asReceived(row, definition.commands) : null
     },
+    inheritPositions(old) {
+      const log = inheritLogState(old.map(logStateIn))
+      return Array.from({ length: count }, (_, index) => JSON.stringify({ ...initialState({ index, count }), log }))
+    },
   }
+}
+
+/** The home of an app without partitions stores only the position of each lane. */
+function logStateIn(text: string | null): ExchangeState['log'] {
+  if (text === null) return undefined
+  const stored = JSON.parse(text)
+  return 'received' in stored ? stored.log : { positions: stored }
 }

@@ -156,7 +156,7 @@ export class PostgresHome implements DecidingHome {
     this.#expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
     const source = { app, identity, participant, writer, lifetime }
     detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(new Promise(setImmediate)))))
-    this.#sealed = new SealedOutcomes(source, sealed, retentionMs)
+    this.#sealed = new SealedOutcomes(source, sealed, retentionMs, options.partition)
     detach(this.#runInBackground(this.#sealed.load()))
     lifetime.every(pagesEveryMs, 'idle', () => this.#runInBackground(writePages({ ...source, outcomes, write })))
     this.#unfinished = new UnfinishedBatches(unfinished)

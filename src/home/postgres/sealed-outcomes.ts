@@ -5,13 +5,16 @@
  * A new home's clock (`openMs`) continues from the reading that the sealed homes record. It runs only while an owner
  * has the home open, so the retention period has really passed when any partition's clock says so. That partition
  * stops reading the sealed home, and empties its outcome tables.
+ *
+ * A log may repeat an old command until a partition has read its backlog. So the tables are emptied only when no
+ * partition is catching up. Each partition tries after it has caught up, so the last partition succeeds.
  */
 import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { idPageTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { StoredOutcome } from '../contract.ts'
-import { sealedOwner } from '../partition-contract.ts'
+import { type Partition, sealedOwner } from '../partition-contract.ts'
 import { type LocatorSource, locatorReader, retryUntilClosed } from './id-fingerprint-loader.ts'
 import { lockTableNoWait, truncate } from './outcome-statements.ts'
 import { PostgresOutcomes, type RunQuery } from './outcomes.ts'
@@ -52,14 +55,20 @@ const markEmpty = (): PipelineStatement =>
     sealedOwner,
   )
 
+/** See `PartitionLogState`. */
+const selectCatchingUp = (): PipelineStatement =>
+  sql.uncachedQuery("select 1 from headrace.headrace_home where queue is not null and positions::json #>> '{log,isCatchingUp}' = 'true'")
+
 export class SealedOutcomes {
   readonly #source: LocatorSource
   readonly #retentionMs: number
+  readonly #partition: Partition | undefined
   /** The sealed homes whose retention period has not passed, oldest first. */
   #homes: readonly (SealedHome & { readonly outcomes: PostgresOutcomes })[]
 
   /** `source` is the home of the partition. */
-  constructor(source: LocatorSource, homes: readonly SealedHome[], retentionMs: number) {
+  constructor(source: LocatorSource, homes: readonly SealedHome[], retentionMs: number, partition: Partition | undefined) {
+    this.#partition = partition
     this.#source = source
     this.#retentionMs = retentionMs
     this.#homes = homes.map((home) => ({ ...home, outcomes: new PostgresOutcomes(home.identity, home.rotation) }))
@@ -117,9 +126,16 @@ export class SealedOutcomes {
     detach(emptyAll().catch(() => undefined))
   }
 
+  async #isAnyPartitionCatchingUp(): Promise<boolean> {
+    const { schema = '', count = 0 } = this.#partition ?? {}
+    const schemas = Array.from({ length: count }, (_, index) => schema.replace(/\d+$/, String(index)))
+    const results = await this.#source.participant.query(schemas.flatMap((each) => this.#inHome(each, [selectCatchingUp()])))
+    return results.some(({ rows }) => rows.length > 0)
+  }
+
   async #empty(schema: string): Promise<void> {
     const { participant, lifetime } = this.#source
-    if ((await readSealedHomes(participant, [schema])).length === 0) return
+    if ((await readSealedHomes(participant, [schema])).length === 0 || (await this.#isAnyPartitionCatchingUp())) return
     const tables = [...outcomeTables.keys()]
     const parts = [...tables.map(lockTableNoWait), markEmpty(), ...tables.map(truncate), sql.write(`delete from headrace.${idPageTable}`)]
     const branch = await participant.begin({ gid: 'home', statementTimeoutMs: truncateMsMax, signal: lifetime.signal })

@@ -18,7 +18,9 @@ export interface ResizeTarget extends DeclaredLayout {
   partitionOfSchedule(name: string): number
   /**
    * Converts a row of an outgoing lane of the partition `from` to the row that its target stores. Returns null if the
-   * target has already stored it. `targetState` is the text that the old target stores in place of read positions.
+   * target has already stored it. `targetState` is the text that the old target stores as its positions.
    */
   receive(row: StoredFollowUp, from: number, targetState: string | null): StoredFollowUp | null
+  /** Returns the text that each new home stores as its positions, given the texts of the old homes. Throws 'resize-refused'. */
+  inheritPositions(old: readonly (string | null)[]): string[]
 }

@@ -25,7 +25,7 @@ export const refusal = (message: string): HeadraceError => new HeadraceError('re
 export interface OldHome {
   readonly query: RunQuery
   readonly outcomes: PostgresOutcomes
-  /** What the partition has received from the other partitions. */
+  /** What the partition has received from the other partitions, and how far it has read a log. */
   readonly exchangeState: string | null
 }
 

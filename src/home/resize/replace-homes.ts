@@ -41,6 +41,9 @@ export interface Resize {
 
 export const schemasOf = (layout: ServerLayout): string[] => indexesOf(layout).map((index) => schemaOf(layout, index))
 
+/** Returns true if partitions can go on with the source of commands that a home records. */
+export const allowsPartitions = (queue: unknown): boolean => queue == null || queue === 'kafka'
+
 const waitingEvents = (): PipelineStatement =>
   sql.uncachedQuery(`select count(*) as count from headrace.headrace_event where not (${isDeadEventSql('event')})`)
 
@@ -66,9 +69,9 @@ const unopened = (identity: string): sql.HomeRow => {
   return { owner: identity, epoch: 1, batch: 0, position: 0, openMs: 0, rotation: initialRotation, tried: null, closed: true }
 }
 
-const createHome = (app: string, identity: string): PipelineStatement[] => [
+const createHome = (app: string, identity: string, queue: string | null = null): PipelineStatement[] => [
   decisionPart({ gid: claimGidOf(app), verdict: 'abort', participants: [deploymentOf(identity)], decidedAt: Date.now() }),
-  sql.insertHome(app, identity, randomBytes(32).toString('base64url'), '', unopened(identity), null),
+  sql.insertHome(app, identity, randomBytes(32).toString('base64url'), '', unopened(identity), queue),
 ]
 
 /** Returns null, and changes nothing, if an event is waiting. */
@@ -81,7 +84,7 @@ export async function replaceHomes(root: PostgresParticipant, plan: Resize): Pro
   try {
     const { app: name, queue, positions } = (await branch.query([sql.selectHomeForUpdate(), selectRoot()]))[1]?.rows[0] ?? {}
     const stored: unknown = name === app ? null : JSON.parse(String(positions))
-    if (queue !== null || !isDeepStrictEqual(stored, before))
+    if (!allowsPartitions(queue) || !isDeepStrictEqual(stored, before))
       throw refusal('A starting node or another command has changed the layout meanwhile. Run the command again.')
     const old: (OldHome & { readonly row: Row })[] = []
     for (const query of plan.schemas.map(queryIn)) {
@@ -92,6 +95,8 @@ export async function replaceHomes(root: PostgresParticipant, plan: Resize): Pro
       const outcomes = new PostgresOutcomes(String(row['identity']), parseRotation(String(row['turns'])))
       old.push({ query, outcomes, row, exchangeState: row['positions'] as string | null })
     }
+    const inherited = target.inheritPositions(old.map(({ exchangeState }) => exchangeState))
+    const source = old.map(({ row }) => row['queue']).find((each) => typeof each === 'string')
     const highest = (column: string): number => Math.max(...old.map(({ row }) => Number(row[column])))
     const openMs = highest('open_ms')
     for (const { query } of old) await query([seal(app, openMs)])
@@ -105,7 +110,12 @@ export async function replaceHomes(root: PostgresParticipant, plan: Resize): Pro
     for (const [index, { query, identity, rotation }] of homes.entries()) {
       const row = unopened(identity)
       const advance = sql.advanceHome(row, { ...row, position: copier.position, openMs, rotation })
-      await query([...createHome(app, identity), advance, ...followUpStateOf(index, old, target)])
+      await query([
+        ...createHome(app, identity, source),
+        advance,
+        sql.savePositions(inherited[index] as string),
+        ...followUpStateOf(index, old, target),
+      ])
     }
     crashPoint('resize.before-decision')
     await branch.commitWith([saveLayout(after)])

@@ -10,11 +10,14 @@ import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import { inHomeSchema } from '../../databases/postgres/system-tables/schema.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../../../test/crash/disk.ts'
+import { MemoryLog } from '../../owner/command-log/test-support/memory-log.ts'
 import { accountIn, start } from '../../partitions/test-support/bank.ts'
+import { pause } from '../../std/async/backoff.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { outgoingLane, type StoredFollowUp } from '../follow-up-contract.ts'
 import { insertFollowUps } from '../postgres/follow-up-statements.ts'
 import { readRoot, withRoot } from '../postgres/partition-layout.ts'
+import { readSealedHomes } from '../postgres/sealed-outcomes.ts'
 import { whileHeld } from './hold.ts'
 import { planResize, resize } from './resize.ts'
 
@@ -58,6 +61,41 @@ function storeFollowUps({ rows }: Site, schema: string, followUps: readonly Part
 }
 
 describe.skipIf(missing !== null).concurrent(`changing the number of partitions${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
+  test('applies each command of a log once, although the old partitions were at different positions and outcomes expire', async () => {
+    const site = await newSite()
+    const queue = new MemoryLog()
+    const options = { queue, outcomeRetentionMs: 1_000 }
+    const accounts = [0, 1, 2, 3, 4, 5].map((index) => accountIn(index, 6))
+    const send = (note: string): void => {
+      for (const account of accounts) queue.send({ type: 'deposit', id: `${account}.${note}` }, { account, note })
+    }
+    const sealedOutcomes = async (): Promise<number> => {
+      const handle = ledger(site.url).database as ParticipantHandle
+      return (await withRoot(handle, 'ledger', (root) => readSealedHomes(root, ['headrace_g1_p0', 'headrace_g1_p1']))).length
+    }
+    for (const note of ['a', 'b']) send(note)
+    queue.limits = [12, 6]
+    const first = await start(ledger(site.url, { ...options, partitions: 2 }))
+    await poll(() => queue.offsets, polling).toEqual([12, 6])
+    // Partition 0 forgets its ids. Partition 1 is behind, and keeps the ids of its three commands.
+    await poll(async () => (await first.app.status()).counts.outcomes, polling).toBe(3)
+    await first.app.stop()
+    await set(site, 3)
+    expect(await errorOf(start(ledger(site.url, { partitions: 3 })))).toMatchObject({ code: 'queue-differs' })
+
+    queue.send({ type: 'deposit', id: `${accounts[5]}.a` }, { account: accounts[5], note: 'a' })
+    send('c')
+    queue.limits = [19, 19, 6]
+    const { app, notes } = await start(ledger(site.url, { ...options, partitions: 3 }))
+    await poll(async () => [queue.offsets, (await app.status()).counts.outcomes], polling).toEqual([[19, 19, 6], 0])
+    // The sealed homes must not be emptied now, because partition 2 has yet to read the resent command.
+    await pause(500)
+    queue.limits = []
+    await poll(() => queue.offsets, polling).toEqual([19, 19, 19])
+    for (const account of accounts) expect(await app.query(notes, { account })).toEqual(['a', 'b', 'c'])
+    await poll(sealedOutcomes, polling).toBe(0)
+  })
+
   test('keeps old ids, timers, dead letters and blocked keys, also with characters that the database cannot store', async () => {
     const site = await newSite(await newDatabaseIn('LATIN1'))
     const accounts = [0, 1, 2].map((index) => accountIn(index, 3))

@@ -23,7 +23,7 @@ import * as sql from '../postgres/statements.ts'
 import type { ResizeTarget } from './contract.ts'
 import { type MovedCounts, refusal } from './copy-rows.ts'
 import { whileHeld } from './hold.ts'
-import { countWaitingEvents, type Resize, replaceHomes, schemasOf } from './replace-homes.ts'
+import { allowsPartitions, countWaitingEvents, type Resize, replaceHomes, schemasOf } from './replace-homes.ts'
 
 /** A node counts as running for this long after its last heartbeat, in milliseconds. */
 const silentMsMax = 2_000
@@ -71,9 +71,9 @@ export function planResize(root: Root, app: string, target: ResizeTarget): Promi
 async function checkUnpartitioned(root: PostgresParticipant): Promise<void> {
   const results = await root.query([selectRoot(), sql.unfinishedBatches(), liveNodes(silentMsMax)])
   const [[home] = [], unfinished = [], nodes = []] = results.map(({ rows }) => rows)
-  if (home?.['queue'] != null)
+  if (!allowsPartitions(home?.['queue']))
     throw refusal(
-      `The app has read its commands from ${home['queue']}, and partitions cannot have a queue or a log in front. Let it drain, and start the app once with --queue none.`,
+      `The app has read its commands from ${home?.['queue']}, but partitions can read commands only from Kafka. Let the queue drain, and start the app once with --queue none.`,
     )
   if (sql.unfinishedBatchesIn(unfinished).length > 0)
     throw refusal('A batch over several databases has not finished. Start the app with those databases, which finishes the batch.')

@@ -15,7 +15,7 @@ import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
 import { publish } from '../../std/diagnostics.ts'
-import { type HeadraceError, headraceErrorOf, isTlsFailure } from '../../std/errors/errors.ts'
+import { HeadraceError, headraceErrorOf, isTlsFailure } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { endOfTurn } from '../../std/async/coalescer.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
@@ -25,6 +25,7 @@ import type { QueueWatch } from '../command-queue/poison-messages.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import { LogIntake } from './message-handler.ts'
 import { LaneProgress, type LogRecord } from './lane-progress.ts'
+import { PartitionShare, type PartitionStore } from './partition-share.ts'
 
 /** The longest time that startup waits for a log that the app has read before, and the longest time that `close` waits, in milliseconds. */
 const openMsMax = 2_000
@@ -37,17 +38,23 @@ const openMaxMs = 2_000
  * problem with the log, in milliseconds.
  */
 const retryDelayMs = 1_000
+/** The interval at which a partition commits its position after the messages of other partitions, in milliseconds. */
+const flushSkippedMs = 1_000
 
 export interface CommandLogDependencies {
   readonly definition: Definition
   readonly backlog: Backlog
   readonly home: Pick<Home, 'positions' | 'waitingAmong' | 'outcomes'>
   readonly watch: QueueWatch | undefined
+  /** Null if the app has no partitions. */
+  readonly partitionStore: PartitionStore | null
 }
 
 export class CommandLog {
   readonly #engine: LogEngine
   readonly #app: string
+  readonly #partition: number | undefined
+  readonly #share: PartitionShare | null
   readonly #backlog: Backlog
   readonly #lanes: LaneProgress
   readonly #intake: LogIntake
@@ -73,31 +80,43 @@ export class CommandLog {
   /**
    * Starts reading the log. Errors are normally retried in the background. If `isFirstStart` is true, an operator is
    * there to see a failed start, so two kinds of error are thrown instead: permanent errors, and any error from a log
-   * that has never been reached.
+   * that has never been reached. Both have `details.isFirstStart`.
    */
   static async open(engine: LogEngine, dependencies: CommandLogDependencies, isFirstStart: boolean): Promise<CommandLog> {
-    const storedPositions = await dependencies.home.positions()
-    const log = new CommandLog(engine, dependencies, storedPositions)
+    const { definition, home, partitionStore } = dependencies
+    const { commands, partition } = definition
+    const share = partition && partitionStore ? new PartitionShare(commands, partition, partitionStore) : null
+    const storedPositions = share === null ? await home.positions() : share.storedPositions
+    const log = new CommandLog(engine, dependencies, share, storedPositions)
     const opening = log.#open()
     await (isFirstStart && storedPositions === null ? opening : withTimeout(opening, openMsMax))
     const failure = log.#failure
-    if (failure !== null && isFirstStart && (storedPositions === null || !failure.retryable || isTlsFailure(failure))) throw failure
+    if (failure !== null && isFirstStart && (storedPositions === null || !failure.retryable || isTlsFailure(failure)))
+      throw new HeadraceError(failure.code, failure.message, { details: { ...failure.details, isFirstStart }, cause: failure.cause })
     if (failure !== null) log.#publishNotice('warn', `Commands wait in their log until it can be read: ${failure.message}`, failure)
     detach(log.#lifetime.track(log.#run(opening)))
     // Evaluate `problem` periodically, so that the duration of a problem is tracked even if no other code reads it.
     log.#lifetime.every(retryDelayMs, 'idle', () => log.problem)
+    if (share !== null) log.#lifetime.every(flushSkippedMs, 'idle', () => log.#flushSkipped())
     return log
   }
 
-  private constructor(engine: LogEngine, { definition, backlog, home, watch }: CommandLogDependencies, storedPositions: string | null) {
+  private constructor(
+    engine: LogEngine,
+    { definition, backlog, home, watch }: CommandLogDependencies,
+    share: PartitionShare | null,
+    storedPositions: string | null,
+  ) {
     this.#engine = engine
     this.#app = definition.name
+    this.#partition = definition.partition?.index
+    this.#share = share
     this.#backlog = backlog
     this.#lanes = new LaneProgress(storedPositions)
     const retainsOutcomes = (): boolean => !this.#mayExpireOutcomes
     const stopped = this.#lifetime.signal
     const lookups = new IdLookups({ home, backlog, stopped })
-    this.#intake = new LogIntake({ definition, backlog, lanes: this.#lanes, lookups, watch, retainsOutcomes, stopped })
+    this.#intake = new LogIntake({ definition, backlog, lanes: this.#lanes, share, lookups, watch, retainsOutcomes, stopped })
   }
 
   /** The reason why commands are stuck in the log, and for how long that has been observed. Null if there is no such problem. */
@@ -144,7 +163,8 @@ export class CommandLog {
       crashPoint('log.after-commit')
       detach(this.#reader?.acknowledge?.(passed.filter(({ message }) => message !== null)))
     }
-    return { record: advance.record, committed }
+    const progress = { record: advance.record, committed }
+    return this.#share?.wrap(progress, this.#settledAt !== null) ?? progress
   }
 
   /**
@@ -158,12 +178,18 @@ export class CommandLog {
       this.#settling = null
     }
     if (at !== null) this.#settling ??= { at, serial: this.#readSerial }
+    if (this.#share?.isCatchingUp === true) {
+      // The other partitions must see in home that this partition has caught up (`home/postgres/sealed-outcomes.ts`).
+      if (this.#settledAt !== null && !this.#lanes.needsCommit) this.#requestCommit()
+      return false
+    }
     this.#mayExpireOutcomes = this.#settledAt !== null && performance.now() - this.#settledAt < retentionMs
     return this.#mayExpireOutcomes
   }
 
   /** Stops reading from the log. Commands that are already in the backlog are still processed. */
   stop(): void {
+    if (!this.#lifetime.isClosed) this.#lanes.flushSkipped()
     this.#lifetime.end()
   }
 
@@ -172,16 +198,26 @@ export class CommandLog {
     if (this.#reader !== null) await withTimeout(this.#reader.close(), closeMsMax)
   }
 
+  /** Tracks a placeholder log entry, which causes a commit. */
+  #requestCommit(): void {
+    this.#lanes.add({ entry: { lane: '', position: '', message: null }, serial: 0, isDone: true, deadEvent: null })
+    this.#backlog.wake()
+  }
+
+  #flushSkipped(): void {
+    this.#lanes.flushSkipped()
+    if (this.needsCommit) this.#backlog.wake()
+  }
+
   /** Makes one attempt to open the log reader, and stores any error in `#failure`. Never rejects. */
   async #open(): Promise<void> {
     try {
-      const opening = this.#engine.reader({ app: this.#app, positions: this.#lanes.positions })
+      const opening = this.#engine.reader({ app: this.#app, partition: this.#partition, positions: this.#lanes.positions })
       const reader = await this.#lifetime.untilClosed(opening, (unwanted) => unwanted.close())
       this.#reader = reader
       this.#failure = null
-      // Track a placeholder log entry, so that home records that the app has connected to the log, even if the log has no messages.
-      this.#lanes.add({ entry: { lane: '', position: '', message: null }, serial: 0, isDone: true, deadEvent: null })
-      this.#backlog.wake()
+      // Home must record that the app has connected to the log, even if the log has no messages.
+      this.#requestCommit()
       if (this.#lifetime.isClosed) await reader.close()
     } catch (error) {
       this.#failure = headraceErrorOf(error, 'engine-failed')

@@ -2,6 +2,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { SetAsideEvent } from '../../home/contract.ts'
 import { LaneProgress, type TrackedEntry } from './lane-progress.ts'
+import { logMessage } from './test-support/memory-log.ts'
 
 const step = fc.oneof(
   fc.record({ read: fc.constantFrom('a', 'b', 'c') }),
@@ -53,4 +54,23 @@ it('persists the position before the first unfinished entry, and stores each dea
     }
   }
   fc.assert(fc.property(fc.array(step, { maxLength: 60, size: 'max' }), run), { seed: 34, numRuns: 300 })
+})
+
+it('keeps one position for any number of skipped entries, and never commits that position ahead of an open entry', () => {
+  const lanes = new LaneProgress('{}')
+  const entryAt = (offset: number) => ({ lane: 'a', position: `${offset}`, message: logMessage(offset, {}, '') })
+  const commit = (): number | undefined => lanes.advance(new Set())?.committed().length
+  for (let offset = 0; offset < 10; offset++) lanes.skip(entryAt(offset))
+  expect(lanes.needsCommit).toBe(false)
+  const own = { entry: entryAt(10), serial: ++lanes.serial, isDone: false, deadEvent: null }
+  lanes.add(own)
+  for (let offset = 11; offset <= 20; offset++) {
+    lanes.flushSkipped()
+    lanes.skip(entryAt(offset))
+  }
+  expect(commit()).toBeUndefined()
+  lanes.finish(own, null)
+  expect([commit(), lanes.positions.get('a')]).toEqual([2, '11'])
+  lanes.flushSkipped()
+  expect([commit(), lanes.positions.get('a')]).toEqual([1, '20'])
 })

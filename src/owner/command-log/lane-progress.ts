@@ -7,6 +7,9 @@
  * An entry is done when home has its command, or when the entry is not a valid command. The commit that decides a
  * command also passes its entry, unless an earlier entry of the same lane is still open. An invalid entry is stored as
  * a dead event by the commit that passes it, so it is stored only once.
+ *
+ * An entry of another partition of the app is *skipped*. Only the last skipped position of a lane is kept, and that
+ * position causes no commit until `flushSkipped` is called.
  */
 import type { BatchRecord, SetAsideEvent } from '../../home/contract.ts'
 import type { LogEntry } from '../../command-log/contract.ts'
@@ -36,6 +39,8 @@ export class LaneProgress {
    * without such entries is removed.
    */
   readonly #lanes = new Map<string, Deque<TrackedEntry>>()
+  /** The last entry of each lane, if that entry was skipped and has not been flushed. */
+  readonly #skipped = new Map<string, TrackedEntry>()
   readonly #positions: Map<string, string>
   /** True if home has never stored the positions up to which the log was read, not even an empty set of positions. */
   #isNew: boolean
@@ -85,6 +90,24 @@ export class LaneProgress {
       this.#lanes.set(name, lane)
     }
     lane.push(tracked)
+    if (this.#skipped.size > 0) this.#skipped.delete(name)
+  }
+
+  skip({ lane, position }: LogEntry): void {
+    this.#skipped.set(lane, { entry: { lane, position, message: null }, serial: ++this.serial, isDone: true, deadEvent: null })
+  }
+
+  isSkipping(lane: string): boolean {
+    return this.#skipped.has(lane)
+  }
+
+  /** Lets the next commit pass the skipped entries. */
+  flushSkipped(): void {
+    for (const [name, tracked] of this.#skipped) {
+      const lane = this.#lanes.get(name)
+      // A lane that is blocked must not grow with each flush.
+      if (lane?.at(lane.length - 1)?.entry.message !== null) this.add(tracked)
+    }
   }
 
   /** Marks a log entry as done, so that the read position may move past it. `deadEvent` is set if the entry is not a valid command. */

@@ -1,6 +1,7 @@
 /**
  * Handles each message that is read from a command log:
  *
+ * - A message of another partition of the app is skipped.
  * - A valid command is added to the backlog when there is capacity.
  * - If validation fails for a transient reason, it is retried for a limited time. Later messages of the same lane (such
  *   as a Kafka partition) wait behind the message.
@@ -28,6 +29,7 @@ import { type MessageHash, messageHashOf, type QueueWatch } from '../command-que
 import type { Backlog } from '../backlog/backlog.ts'
 import type { LaneProgress, TrackedEntry } from './lane-progress.ts'
 import { commandOf, deadEventOf } from './message.ts'
+import type { PartitionShare } from './partition-share.ts'
 
 /**
  * Messages from the log wait for a retry if their validation has failed. When the total size of these messages exceeds
@@ -46,6 +48,8 @@ export interface IntakeDependencies {
   readonly definition: Definition
   readonly backlog: Backlog
   readonly lanes: LaneProgress
+  /** Null if the app has no partitions. */
+  readonly share: PartitionShare | null
   readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
   /** Returns true if the expiry of outcomes is suspended until more of the command log has been read. */
@@ -148,9 +152,14 @@ export class LogIntake {
    * or is deferred for a later retry. Also resolves when message processing stops.
    */
   async take(entries: readonly LogEntry[]): Promise<void> {
-    const { lanes, stopped, definition } = this.#dependencies
+    const { lanes, share, stopped, definition } = this.#dependencies
     const { memoryBytesMax } = definition.options
     for (const entry of entries) {
+      // An entry without a message, such as the end of a transaction, is skipped together with the messages before it.
+      if (share !== null && (entry.message === null ? lanes.isSkipping(entry.lane) : !share.includes(entry.message, entry))) {
+        lanes.skip(entry)
+        continue
+      }
       // A log entry without a message only advances the read position, and never waits for capacity. The initial read positions
       // of a topic must go into one commit, because a partition without a stored position would be mistaken for a new partition.
       const needsCapacity = entry.message !== null

@@ -1,7 +1,7 @@
 /** Opens and closes the queues and logs of a running app, from which it reads commands and to which it publishes events. */
 import type { Definition } from '../../app/definition.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { CommandLog } from '../command-log/command-log.ts'
+import { CommandLog, type CommandLogDependencies } from '../command-log/command-log.ts'
 import { CommandQueue, type CommandQueueDependencies } from './command-queue.ts'
 import { type EventRelayOptions, EventRelay } from './event-relay.ts'
 
@@ -27,7 +27,7 @@ export async function closeEngines({ queue, log = null, events, eventLog = null,
  * `isFirst` is true (there is no previous owner and no other node), also throws if the event queue fails with a
  * permanent error.
  */
-export async function openQueues(dependencies: CommandQueueDependencies, isFirst: boolean): Promise<Queues> {
+export async function openQueues(dependencies: CommandQueueDependencies & CommandLogDependencies, isFirst: boolean): Promise<Queues> {
   const { definition, backlog, home } = dependencies
   const { name, queue, log: source = null } = definition
   let commands: CommandQueue | null = null

@@ -13,7 +13,7 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import { applyLane, isOutgoingLane, outgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
-import type { Partition } from '../../home/partition-contract.ts'
+import type { Partition, PartitionLogState } from '../../home/partition-contract.ts'
 import type { FollowUpPage } from '../../link/partition-contract.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -35,13 +35,19 @@ const retryMaxMs = 1_000
 
 export type Mark = readonly [term: number, number: number]
 
-/** The state that a partition's home stores in place of the read positions of a log. */
+/** The state that a partition's home stores as the text of `Home.positions`. */
 export interface ExchangeState {
   /** The partition that the home belongs to, such as '2 of 4'. */
   readonly partition: string
   readonly term: number
   /** The mark of the last follow-up that was received from each partition. */
   readonly received: Readonly<Record<number, Mark>>
+  /** Absent until the partition has connected to a log. */
+  readonly log?: PartitionLogState | undefined
+}
+
+export function initialState({ index, count }: Pick<Partition, 'index' | 'count'>): ExchangeState {
+  return { partition: `${index} of ${count}`, term: 0, received: {} }
 }
 
 /** Returns true if the target has not stored this row yet. */
@@ -67,9 +73,13 @@ export interface CrossPartitionDependencies {
 }
 
 export class CrossPartition {
+  /** The log's part of the stored state. The command log replaces it after each commit that has changed it. */
+  log: PartitionLogState | undefined
   readonly #dependencies: CrossPartitionDependencies
   /** The state as the last commit has left it, with the term of this owner. */
-  #state: ExchangeState
+  #state: Omit<ExchangeState, 'log'>
+  /** The state as the most recently planned commit would leave it. */
+  #planned: Omit<ExchangeState, 'log'>
   #isStateStored = false
   readonly #incoming = new Map<FollowUpPage, Deferred<void>>()
   /** The targets that a page is on its way to. */
@@ -80,15 +90,17 @@ export class CrossPartition {
   /** Throws 'data-diverged' if home belongs to another partition. */
   constructor(dependencies: CrossPartitionDependencies, storedText: string | null, now: number) {
     const { partition, lifetime } = dependencies
-    const name = `${partition.index} of ${partition.count}`
-    const stored = storedText === null ? { partition: name, term: 0, received: {} } : (JSON.parse(storedText) as ExchangeState)
-    if (stored.partition !== name)
+    const initial = initialState(partition)
+    const { log, ...stored } = storedText === null ? initial : (JSON.parse(storedText) as ExchangeState)
+    if (stored.partition !== initial.partition)
       throw new HeadraceError(
         'data-diverged',
-        `The home of partition ${name} holds partition ${stored.partition}. Put it back in its place.`,
+        `The home of partition ${initial.partition} holds partition ${stored.partition}. Put it back in its place.`,
       )
     this.#dependencies = dependencies
     this.#state = { ...stored, term: Math.max(stored.term, now) }
+    this.#planned = this.#state
+    this.log = log
     lifetime.onClose(() => {
       for (const confirmation of this.#incoming.values()) confirmation.reject(new HeadraceError('stopping'))
       this.#incoming.clear()
@@ -117,7 +129,8 @@ export class CrossPartition {
     for (const { row } of plan.waiting.values()) if (isOutgoingLane(row.lane)) Object.assign(row, { term: this.#state.term })
     const pages = [...this.#incoming.keys()]
     const state = pages.length === 0 ? this.#state : { ...this.#state, received: this.#addPages(plan, pages) }
-    if (pages.length > 0 || !this.#isStateStored) plan.positions = JSON.stringify(state)
+    this.#planned = state
+    if (pages.length > 0 || !this.#isStateStored) plan.positions = this.textWith(this.log)
     return () => {
       this.#state = state
       this.#isStateStored = true
@@ -128,6 +141,11 @@ export class CrossPartition {
         this.#incoming.delete(page)
       }
     }
+  }
+
+  /** Returns the text that a commit must store if it also stores `log`. Call this after the `plan` of that commit. */
+  textWith(log: PartitionLogState | undefined): string {
+    return JSON.stringify({ ...this.#planned, log })
   }
 
   #addPages(plan: CommitPlan, pages: readonly FollowUpPage[]): ExchangeState['received'] {

@@ -66,8 +66,14 @@ export function totalHealth(all: readonly OwnerHealthMetrics[]): OwnerHealthMetr
     ).values(),
   ]
   const followUps = all.flatMap((each) => each.followUps ?? [])
+  const logs = all.flatMap(({ log }) => log ?? [])
+  // Every partition reads the whole log, so a sum would count each message several times.
+  const behind = logs.flatMap((log) => log.behind ?? [])
   return {
     ...addUp(all),
+    ...(logs.length > 0 && {
+      log: { behind: behind.length === 0 ? null : Math.max(...behind), troubleMs: maxOf(logs, ({ troubleMs }) => troubleMs) },
+    }),
     batchMs: maxOf(all, ({ batchMs }) => batchMs),
     commitMs: maxOf(all, ({ commitMs }) => commitMs),
     unparkedMs: maxOf(all, ({ unparkedMs }) => unparkedMs),
