@@ -130,7 +130,9 @@ export interface LogMessage {
 export interface WriterOptions {
   readonly app: string
   readonly topic: string
-  /** The app's partition. The writers of different partitions do not fence each other, and have separate receipts. */
+  /** True if the app reads its own commands from this topic. */
+  readonly isCommandTopic?: boolean | undefined
+  /** The app's partition, or the id of an outbox. Writers that differ in it do not fence each other, and have separate receipts. */
   readonly partition?: number | undefined
 }
 

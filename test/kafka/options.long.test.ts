@@ -3,11 +3,23 @@ import { describe, expect, it, vi } from 'vitest'
 import { fetchFrom } from '../../src/command-log/kafka/fetch.ts'
 import { groupOffsets } from '../../src/command-log/kafka/group-offsets.ts'
 import type { Decode, Encode } from '../../src/command-log/kafka/hooks.ts'
-import { describeTopics, type Partition, partitionsIn } from '../../src/command-log/kafka/topics.ts'
+import { startOffsets } from '../../src/command-log/kafka/start.ts'
+import { describeTopics, offsetsOf, type Partition, partitionsIn } from '../../src/command-log/kafka/topics.ts'
 import type { App } from '../../src/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { collectEvents, errorOf } from '../support/apps.ts'
-import { expectOnceInOrder, KafkaFixture, kcat, listDeadEvents, openLog, skipped, type Step, steps, useKafka } from './harness.ts'
+import {
+  expectOnceInOrder,
+  KafkaFixture,
+  kcat,
+  listDeadEvents,
+  openLog,
+  skipped,
+  spawnKcat,
+  type Step,
+  steps,
+  useKafka,
+} from './harness.ts'
 
 describe.skipIf(skipped)(`kafkaLog${skipped}`, () => {
   const kafka = useKafka()
@@ -41,6 +53,17 @@ describe.skipIf(skipped)(`kafkaLog${skipped}`, () => {
     await scene.start({ log: { start } })
     await scene.send(to(1, 6, 7))
     await expect.poll(() => numbers(scene)).toEqual([4, 5, 6])
+  })
+
+  it.each(['latest', 'a time'])('starts at %s although a transaction is open before older messages', async (start) => {
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
+    const open = spawnKcat(kafka.server, ['-P', '-t', scene.commands, '-X', `transactional.id=${scene.name}`])
+    open.stdin.write(`${'x'.repeat(99)}\n`.repeat(100))
+    const partitions = await partitionsOf(scene.commands)
+    await expect.poll(async () => (await offsetsOf(kafka.producer.session, partitions, 'end'))[0]).toBeGreaterThan(0)
+    await pause(5)
+    const offsets = await startOffsets(kafka.producer.session, partitions, start === 'latest' ? start : { time: Date.now() })
+    expect(offsets.get(0)).toBeGreaterThan(0)
   })
 
   it('takes over from a consumer group, and refuses a group without offsets', async () => {
@@ -123,14 +146,17 @@ describe.skipIf(skipped)(`kafkaLog${skipped}`, () => {
 
     it('publishes a redriven command in the format that the reader expects', async () => {
       const scene = await KafkaFixture.open(kafka, { partitions: 1 })
-      const redrive = async (hooks: object) => {
-        const writer = await openLog({ url: kafka.server.url, ...hooks }).writer({ app: scene.name, topic: scene.commands })
+      const redrive = async (hooks: object, isCommandTopic = true) => {
+        const writer = await openLog({ url: kafka.server.url, ...hooks }).writer({ app: scene.name, topic: scene.commands, isCommandTopic })
         await writer.publish([{ key: 'k', id: 'e', headers: {}, body: '{"key":"k","n":1}' }], '')
       }
       expect(await errorOf(redrive({ decode: unpack }))).toMatchObject({ code: 'message-invalid', details: { id: 'e' } })
       await redrive({ decode: unpack, encode: pack })
       await redrive({ encode: pack })
-      await expect.poll(() => kcat(kafka.server, ['-C', '-e', '-q', '-t', scene.commands])).toBe('\0\0\0\0\x01\x01k\n{"key":"k","n":1}\n')
+      await redrive({ encode: () => 'from an outbox' }, false)
+      await expect
+        .poll(() => kcat(kafka.server, ['-C', '-e', '-q', '-t', scene.commands]))
+        .toBe('\0\0\0\0\x01\x01k\n{"key":"k","n":1}\nfrom an outbox\n')
     })
   })
 })

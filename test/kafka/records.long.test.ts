@@ -13,6 +13,11 @@ function batchOf(first: number, values: readonly Buffer[], options = {}, marker?
   const batch = client.createRecordsBatch(records, options).buffer
   batch.writeBigInt64BE(BigInt(first))
   if (marker !== undefined) batch.writeInt16BE(batch.readInt16BE(21) | 32, 21)
+  return withChecksum(batch)
+}
+
+function withChecksum(batch: Buffer): Buffer {
+  batch.writeUInt32BE(client.crc32c(batch.subarray(21)), 17)
   return batch
 }
 
@@ -61,7 +66,13 @@ describe.skipIf(skipped)(`spansOf${skipped}`, () => {
   it('reports offsets that are missing before a batch or at its end, and ignores a batch that is cut off', () => {
     const shortened = batchOf(5, values(3))
     shortened.writeInt32BE(1, 57)
-    expect(summaryOf([shortened, batchOf(8, values(1)).subarray(0, -1)])).toEqual(['missing 5', 'record 6', 'missing 8'])
+    expect(summaryOf([withChecksum(shortened), batchOf(8, values(1)).subarray(0, -1)])).toEqual(['missing 5', 'record 6', 'missing 8'])
+  })
+
+  it('refuses a batch with a wrong checksum', () => {
+    const batch = batchOf(0, values(2))
+    batch.write('w', batch.indexOf('e"'))
+    expect(summaryOf([batch])).toEqual(['missing 2'])
   })
 
   it('refuses a batch that would fill the memory', () => {
@@ -74,7 +85,7 @@ describe.skipIf(skipped)(`spansOf${skipped}`, () => {
       const batch = batchOf(0, values(3), { compression })
       // The broker writes the first twelve bytes, which are the offset and the length.
       for (const [at, byte] of changes) batch[12 + (at % (batch.length - 12))] = byte
-      const offsets = spansIn([batch]).map(({ next }) => next.offset)
+      const offsets = spansIn([withChecksum(batch)]).map(({ next }) => next.offset)
       expect(offsets).toEqual([...new Set(offsets)].sort((a, b) => a - b))
     }
     const changes = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 3 })

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { programPath } from '../../src/dev-servers/binaries.ts'
 import { kafkaArtifacts } from '../../src/dev-servers/kafka.ts'
 import { classPath, quickStartJvmArgs } from '../../src/dev-servers/maven.ts'
@@ -125,6 +125,18 @@ describe.skipIf(skipped)(`a broker${skipped}`, () => {
       await writer.publish([eventOf(1)], '')
       expectOnceInOrder(await scene.published('read_uncommitted'), 2)
       expect(notices).toMatchObject([{ message: expect.stringContaining(`throttles the client 'headrace-${scene.name}'`) }])
+    })
+
+    it('and a consumer quota that is too small for one batch is reported, and delivers the other partitions', async () => {
+      const scene = await KafkaFixture.open(kafka, { partitions: 2 })
+      await setQuota(scene.name, 'consumer_byte_rate', 50_000)
+      await scene.send([110_000, 1].map((bytes, partition) => ({ key: '', body: 'x'.repeat(bytes), partition })))
+      const log = openLog({ url: kafka.server.url, clientId: scene.name, timeoutMs: 1_000 })
+      const reader = await vi.waitFor(() => log.reader({ app: scene.name, positions: new Map() }), 60_000)
+      for (let [isRead, isReported] = [false, false]; !isRead || !isReported; ) {
+        if ((await reader.read()).some(({ message }) => message !== null)) isRead = true
+        if (reader.trouble?.message.includes('consumer_byte_rate')) isReported = true
+      }
     })
 
     it('and a consumer quota delivers all commands without an error', async () => {

@@ -1,7 +1,10 @@
 /**
  * Tracks the read position in each Kafka partition, and handles positions that no longer exist.
  *
- * A position has the form `topic id:offset:epoch`. A *gap* means that the next messages to read are missing from a
+ * A position has the form `topic id:offset:epoch`. If the topic got its id only with an upgrade of the brokers, the
+ * first field stays zero, because message ids depend on it, and the id follows as a fourth field.
+ *
+ * A *gap* means that the next messages to read are missing from a
  * partition: its oldest messages were deleted, compaction has removed some, its end was truncated, or its topic was
  * recreated. A batch that cannot be decoded is a gap too.
  *
@@ -23,8 +26,9 @@ const namedMax = 3
 
 export interface Cursor {
   readonly lane: string
-  /** The topic id in positions and message ids. It stays the same if an upgrade of the brokers gives the topic its first id. */
+  /** The first and the fourth field of the cursor's positions. */
   readonly topicId: string
+  laterTopicId: string | undefined
   partition: Partition
   from: Offset
   /** True until the first successful fetch from this Kafka partition since reading of the log started. */
@@ -49,7 +53,8 @@ export interface Gap {
   readonly isAtStart: boolean
 }
 
-const positionOf = (topicId: string, { offset, epoch }: Offset): string => `${topicId}:${offset}:${epoch}`
+const positionOf = ({ topicId, from: { offset, epoch }, laterTopicId }: Cursor): string =>
+  `${topicId}:${offset}:${epoch}${laterTopicId === undefined ? '' : `:${laterTopicId}`}`
 
 export class Cursors {
   /** The cursors of all partitions, in the order in which the next fetch serves them. */
@@ -97,14 +102,15 @@ export class Cursors {
       if (!this.#skipOrRecordGap(known[0] as [string, string], description, isAtStart)) return
     }
     for (const partition of partitions) {
-      const lane = nameOf(partition)
-      const cursor = this.all.get(lane)
       const offset = startOffsets?.get(partition.index) ?? (isSame ? 0 : earliestOffset.offset)
-      if (cursor === undefined) this.#add(partition, { offset, epoch: -1 })
+      const cursor = this.all.get(nameOf(partition)) ?? this.#add(partition, { offset, epoch: -1 })
       // Ignore older leader epochs, because a broker that is cut off from the cluster reports outdated leaders. Without
       // topic ids, a lower epoch may also mean that the topic was recreated.
-      else if (cursor.topicId === noTopicId || topicId === noTopicId || partition.leaderEpoch >= cursor.partition.leaderEpoch)
-        cursor.partition = partition
+      if (topicId === noTopicId || partition.leaderEpoch >= cursor.partition.leaderEpoch) cursor.partition = partition
+      if (topicId !== noTopicId && (cursor.laterTopicId ?? cursor.topicId) === noTopicId) {
+        cursor.laterTopicId = topicId
+        this.move(cursor, cursor.from)
+      }
     }
   }
 
@@ -122,12 +128,12 @@ export class Cursors {
 
   /** Moves the read position in a Kafka partition, and appends the entry with which home stores the new position. */
   move(cursor: Cursor, to: Offset, message: LogEntry['message'] = null): void {
-    this.entries.push({ lane: cursor.lane, position: positionOf(cursor.topicId, to), message })
     cursor.from = to
+    this.entries.push({ lane: cursor.lane, position: positionOf(cursor), message })
   }
 
   handleGap(cursor: Cursor, { description, resumeFrom, isAtStart }: Gap): void {
-    if (!this.#skipOrRecordGap([cursor.lane, positionOf(cursor.topicId, cursor.from)], description, isAtStart)) return
+    if (!this.#skipOrRecordGap([cursor.lane, positionOf(cursor)], description, isAtStart)) return
     this.move(cursor, { offset: resumeFrom, epoch: -1 })
   }
 
@@ -150,14 +156,16 @@ export class Cursors {
     return maySkip
   }
 
-  #add(partition: Partition, defaultOffset: Offset): void {
+  #add(partition: Partition, defaultOffset: Offset): Cursor {
     const lane = nameOf(partition)
     const stored = this.#startPositions.get(lane)
     const isStored = stored !== undefined && isInTopic(stored, partition.topicId)
     const from = isStored ? offsetIn(stored) : defaultOffset
-    this.all.set(lane, {
+    const [topicId = partition.topicId, , , laterTopicId] = isStored ? stored.split(':') : []
+    const cursor: Cursor = {
       lane,
-      topicId: isStored ? stored.slice(0, noTopicId.length) : partition.topicId,
+      topicId,
+      laterTopicId,
       partition,
       from,
       isAtStart: true,
@@ -166,14 +174,16 @@ export class Cursors {
       end: null,
       firstEnd: null,
       error: null,
-    })
-    if (!isStored) this.entries.push({ lane, position: positionOf(partition.topicId, from), message: null })
+    }
+    this.all.set(lane, cursor)
+    if (!isStored) this.move(cursor, from)
+    return cursor
   }
 
   /** Returns the read position in each Kafka partition that home will store once all fetched entries are committed. */
   #positions(): Map<string, string> {
     const positions = new Map(this.#startPositions)
-    for (const { lane, topicId, from } of this.all.values()) positions.set(lane, positionOf(topicId, from))
+    for (const cursor of this.all.values()) positions.set(cursor.lane, positionOf(cursor))
     return positions
   }
 
@@ -190,12 +200,14 @@ export class Cursors {
 }
 
 /** Without both ids, a recreated topic cannot be told from the old one. */
-const isInTopic = (position: string, topicId: string): boolean =>
-  position.startsWith(topicId) || position.startsWith(noTopicId) || topicId === noTopicId
+function isInTopic(position: string, topicId: string): boolean {
+  const [first, , , known = first] = position.split(':')
+  return known === topicId || known === noTopicId || topicId === noTopicId
+}
 
 function offsetIn(position: string): Offset {
   const [, offset, epoch] = position.split(':')
   return { offset: Number(offset), epoch: Number(epoch) }
 }
 
-const tokenOf = (lane: string, position: string): string => digestOf(`${lane} ${position.slice(0, position.lastIndexOf(':'))}`).slice(0, 10)
+const tokenOf = (lane: string, position: string): string => digestOf(`${lane} ${position.split(':', 2).join(':')}`).slice(0, 10)

@@ -30,8 +30,7 @@ export function kafkaLog(options: KafkaLogOptions): LogEngine {
     return group === 'none' ? null : partition === undefined ? group : `${group}.${partition}`
   }
   // A message that is redriven to a command topic must have the format that the reader expects.
-  const encoderOf = (app: string, topic: string): Encode | undefined =>
-    topics(app).has(topic) ? decode && (encode ?? (() => undefined)) : encode
+  const encodeCommand: Encode | undefined = decode && (encode ?? (() => undefined))
   return {
     kind: 'log',
     engine: 'kafka',
@@ -43,7 +42,7 @@ export function kafkaLog(options: KafkaLogOptions): LogEngine {
       ),
     writer: (target) =>
       cluster.session(target.app, (session) =>
-        KafkaWriter.open(session, { ...target, encode: encoderOf(target.app, target.topic), compression, batchLimits }),
+        KafkaWriter.open(session, { ...target, encode: target.isCommandTopic === true ? encodeCommand : encode, compression, batchLimits }),
       ),
     close: async () => cluster.close(),
   }

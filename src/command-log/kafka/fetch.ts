@@ -6,10 +6,13 @@ import type { Reader } from '@platformatic/kafka'
 import type { BrokerApi } from '../../connections/kafka/api.ts'
 import type { Session } from '../../connections/kafka/cluster.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { leaderOf, noTopicId, type Partition } from './topics.ts'
 
 /** The size limit of one fetch response. The broker always returns the first record batch completely, even if that batch is larger. */
 const fetchBytesMax = 256 * 1024
+/** A fetch fails once a quota has held it back for this multiple of the request timeout. */
+const throttledTimeoutsMax = 3
 const readCommitted = 1
 /** The version of Fetch that introduced each feature. */
 const since = { logStartOffset: 5, sessions: 7, readReplica: 11, taggedFields: 12, topicIds: 13 }
@@ -55,10 +58,17 @@ export interface FetchResult {
  */
 export async function fetchFrom(session: Session, requests: readonly FetchRequest[], waitMs: number): Promise<FetchResult[]> {
   const leader = leaderOf(requests[0]?.partition as Partition)
+  const deadline = performance.now() + throttledTimeoutsMax * session.cluster.timeoutMs
   for (;;) {
     const { throttleTimeMs, errorCode, results } = await session.call(leader, (api) => send(api, requests, waitMs))
     // A broker sends an empty response to a client that exceeds its quota. The next call first waits as long as the broker demands.
-    if (throttleTimeMs > 0 && errorCode === 0 && results.size === 0) continue
+    if (throttleTimeMs > 0 && errorCode === 0 && results.size === 0) {
+      if (performance.now() < deadline) continue
+      throw new HeadraceError(
+        'engine-unavailable',
+        "A quota of Kafka lets no message through. One batch may be larger than the quota allows: raise this client's consumer_byte_rate.",
+      )
+    }
     const missing = { errorCode: errorCode || undefined, batches: Buffer.alloc(0), aborted: [], end: -1, stable: -1, divergesAt: null }
     return requests.map(
       ({ partition: { topic, topicId, index } }) => results.get(`${topicId}/${index}`) ?? results.get(`${topic}/${index}`) ?? missing,

@@ -172,6 +172,8 @@ export class KafkaReader implements LogReader {
       await (unresolved.length > 0 ? this.#resolveOffsets(cursors) : this.#fetch(cursors))
     } catch (error) {
       for (const cursor of cursors) cursor.error = headraceErrorOf(error, 'engine-failed')
+      // The first partition may be the cause, if its next batch exceeds a quota.
+      this.#cursors.rotate(cursors, cursors.slice(0, 1))
     }
     this.#busy.delete(address)
     for (const cursor of cursors) cursor.isBusy = cursor.error !== null

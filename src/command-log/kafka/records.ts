@@ -11,7 +11,18 @@ import type { FetchResult, Offset } from './fetch.ts'
 /** The limit for one decompressed batch in gzip or zstd. Snappy and LZ4 cannot expand their input nearly as much. */
 const batchMebibytesMax = 64
 /** The position of each field in a record batch. */
-const fields = { length: 8, epoch: 12, format: 16, attributes: 21, lastDelta: 23, time: 27, producerId: 43, count: 57, records: 61 }
+const fields = {
+  length: 8,
+  epoch: 12,
+  format: 16,
+  crc: 17,
+  attributes: 21,
+  lastDelta: 23,
+  time: 27,
+  producerId: 43,
+  count: 57,
+  records: 61,
+}
 const attributeBits = { codec: 0b111, transactional: 1 << 4, control: 1 << 5 }
 const currentFormat = 2
 const abortMarker = 0
@@ -64,6 +75,7 @@ export function* spansOf(client: Client, { batches, aborted }: Pick<FetchResult,
     while ((upcomingAborts.at(-1)?.firstOffset ?? end) < end) abortedProducers.add(upcomingAborts.pop()?.producerId as bigint)
     try {
       if (!isCurrent) throw new Error('their format is older than Kafka 0.11')
+      if (client.crc32c(batch.subarray(fields.attributes)) !== batch.readUInt32BE(fields.crc)) throw new Error('their checksum is wrong')
       if (first > offset) yield removedUpTo(first)
       const attributes = batch.readInt16BE(fields.attributes)
       const producerId = batch.readBigInt64BE(fields.producerId)

@@ -18,15 +18,18 @@ export async function startOffsets(session: Session, partitions: readonly Partit
       }
     return offsets
   }
-  if (typeof start === 'string') return lookUp(start === 'earliest' ? 'first' : 'stable')
+  if (typeof start === 'string') return lookUp(start === 'earliest' ? 'first' : 'end')
   const invalid = (why: string): HeadraceError =>
     new HeadraceError('option-invalid', `start of kafkaLog ${why}.`, { details: { option: 'start' } })
   if ('time' in start) {
     if (start.time > Date.now()) throw invalid(`is in the future (${new Date(start.time).toISOString()})`)
     // A partition without newer messages starts at its end. The end is read first, so that no message arrives unnoticed in between.
-    return new Map([...(await lookUp('stable')), ...(await lookUp(start.time))])
+    return new Map([...(await lookUp('end')), ...(await lookUp(start.time))])
   }
   const committed = await groupOffsets(session, start.group, partitions)
-  if (committed.size === 0) throw invalid(`names the group '${start.group}', which has no offsets for the topic '${partitions[0]?.topic}'`)
+  if (committed.size === 0)
+    throw invalid(
+      `names the group '${start.group}', which has no offsets for the topic '${partitions[0]?.topic}'. Name another group, or start at earliest, latest or a time`,
+    )
   return new Map([...(await lookUp('first')), ...committed])
 }

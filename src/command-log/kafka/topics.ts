@@ -87,14 +87,14 @@ const offsetBoundaries = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as
 /**
  * Returns the first, end or last stable offset (as selected by `boundary`) of each Kafka partition, or an error for a
  * partition whose lookup failed. All partitions must have the same leader. For a time, returns the offset of the first
- * committed message from that time on, or -1 if there is none.
+ * message from that time on, or -1 if there is none.
  */
 export async function offsetsOf(
   session: Session,
   partitions: readonly Partition[],
   boundary: keyof typeof offsetBoundaries | number,
 ): Promise<(number | HeadraceError)[]> {
-  const [timestamp, isolation] = typeof boundary === 'number' ? [BigInt(boundary), 1] : offsetBoundaries[boundary]
+  const [timestamp, isolation] = typeof boundary === 'number' ? [BigInt(boundary), 0] : offsetBoundaries[boundary]
   const topics = [...groupBy(partitions, ({ topic }) => topic)].map(([name, topicPartitions]) => ({
     name,
     partitions: topicPartitions.map(({ index, leaderEpoch }) => ({ partitionIndex: index, currentLeaderEpoch: leaderEpoch, timestamp })),

@@ -45,7 +45,12 @@ export class LogEventPublisher extends LogPublisher<QueuedEvent> {
     // Check that this node still owns home before opening the log writer, as well as afterwards. Otherwise an owner that has been
     // replaced would fence its successor on every attempt.
     await this.#assertOwnership()
-    return engine.writer({ app: this.#app, topic, partition: this.#partition })
+    return engine.writer({
+      app: this.#app,
+      topic,
+      partition: this.#partition,
+      isCommandTopic: engine.commandTopics(this.#app).includes(topic),
+    })
   }
 
   protected async recover(receipt: string | null): Promise<Receipts<QueuedEvent>> {
