@@ -105,6 +105,9 @@ export interface LogEntry {
   readonly message: LogMessage | null
 }
 
+/** Separates RocketMQ's positions, which have other forms, from those of a log that the app has read before or reads later. */
+export const rocketmqLanePrefix = 'rocketmq:'
+
 /** The names of the message headers that describe the command in a message. */
 export const commandHeaders: readonly string[] = ['type', 'id', 'tenant', 'caller', 'traceparent']
 

@@ -32,7 +32,7 @@ export interface RocketmqLogOptions {
   readonly invisibleMs?: number | undefined
   /**
    * Resumes reading after a 'log-gap' error, without the missing commands. Use the value from the error message. The
-   * value has no effect on later starts.
+   * value skips no later gap.
    */
   readonly passGap?: string | undefined
   /** The longest wait for one response from a proxy, in milliseconds. Default: 10,000. */

@@ -55,6 +55,14 @@ test.each([
   expect(next.deliver([50], more)).toEqual([])
 })
 
+test('passes a gap although the owner restarts before the message is delivered again', () => {
+  const { home, positions, deliver } = ownerOf()
+  deliver([0, 5])
+  const passGap = positions.stopError?.details?.['passGap']
+  ownerOf(home, passGap).deliver([])
+  expect(ownerOf(home, passGap).deliver([5])).toEqual([5])
+})
+
 test('does not report the jump that a replaced owner sees, because that owner cannot commit', () => {
   const { positions, deliver } = ownerOf()
   deliver([0])

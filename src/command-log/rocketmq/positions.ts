@@ -19,10 +19,9 @@
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
-import type { LogEntry, ReaderOptions } from '../contract.ts'
+import { type LogEntry, type ReaderOptions, rocketmqLanePrefix } from '../contract.ts'
 
-/** The prefix separates these positions from the positions of another log that the app has read before, or reads later. */
-export const laneOf = (name: string): string => `rocketmq:${name}`
+export const laneOf = (name: string): string => rocketmqLanePrefix + name
 
 const gapLane = laneOf('gap')
 const noGap = 'none'
@@ -48,7 +47,7 @@ export class Positions {
   readonly #latest: Map<string, string>
   readonly #entries: LogEntry[] = []
   /** True if the operator has allowed one gap in each queue, directly after the position at which this reader started. */
-  readonly #maySkipGaps: boolean
+  #maySkipGaps: boolean
   readonly #advancedQueues = new Set<string>()
   #stopError: HeadraceError | null = null
 
@@ -89,6 +88,8 @@ export class Positions {
     if (known !== undefined && offset < next && storedAt <= newestAt) return known
     if (offset !== next) {
       const gap = describeGap(queue, next, offset, storedAt)
+      // The previous owner may have cleared this gap in home, and stopped before the message was delivered again.
+      this.#maySkipGaps ||= tokenOf(gap) === this.#options.passGap
       if (!this.#maySkipGaps || this.#advancedQueues.has(queue)) {
         this.#store(gapLane, gap)
         return null

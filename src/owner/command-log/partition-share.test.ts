@@ -40,16 +40,18 @@ it('handles each command once and in order, wherever the partitions are at each 
   const end = 30
   const run = (generations: number[][]): void => {
     const handled: number[] = []
-    let log: PartitionLogState | undefined
+    // The lane a/1 is added to a topic that all partitions have begun.
+    const begun = { 'a/0': 'id:0:0' }
+    let log: PartitionLogState | undefined = { positions: begun }
     for (const distances of [...generations, [end, end]]) {
-      const states = distances.map((distance, index) => {
+      const states: (PartitionLogState | undefined)[] = distances.map((distance, index) => {
         const store = { log, textWith: () => '' }
         const share = new PartitionShare(commands, { index, count: distances.length, generation: 0 }, store)
-        const from = Number(log?.positions['a']?.split(':')[1] ?? 0)
+        const from = Number(log?.positions['a/1']?.split(':')[1] ?? 0)
         for (let offset = from; offset < Math.min(end, from + distance); offset++) {
-          const entry = { lane: 'a', position: `id:${offset + 1}:0`, message: deposit(`{"account":${offset % 7}}`) }
+          const entry = { lane: 'a/1', position: `id:${offset + 1}:0`, message: deposit(`{"account":${offset % 7}}`) }
           if (share.includes(entry.message, entry)) handled.push(offset)
-          share.wrap({ record: { positions: JSON.stringify({ a: entry.position }) }, committed() {} }, false).committed()
+          share.wrap({ record: { positions: JSON.stringify({ ...begun, 'a/1': entry.position }) }, committed() {} }, false).committed()
         }
         return store.log
       })
@@ -66,6 +68,14 @@ it('does not hide a gap that only some of the old partitions have passed', () =>
   const inherit = (...positions: string[]) => inheritLogState(positions.map((a) => ({ positions: { a } })))
   expect(inherit('id:95:2', 'id:100:1')?.positions).toEqual({ a: 'id:100:1' })
   expect(() => inherit('new:3:0', 'old:100:0')).toThrow(/recreated.*passGap/)
+})
+
+it('refuses a change of the count while only some partitions have begun a topic', () => {
+  expect(() => inheritLogState([{ positions: { 'a/0': 'id:5:0' } }, { positions: {} }])).toThrow(/have begun the topic a/)
+})
+
+it('inherits no positions of RocketMQ', () => {
+  expect(inheritLogState([{ positions: { 'rocketmq:gap': 'none' } }])?.positions).toEqual({})
 })
 
 it('reports the partition that is furthest behind, stores skipped positions at a stop, and refuses a start without the log', async () => {

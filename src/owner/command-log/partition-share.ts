@@ -7,7 +7,7 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import { partitionOfValue } from '../../app/routing.ts'
-import type { LogEntry, LogMessage } from '../../command-log/contract.ts'
+import { type LogEntry, type LogMessage, rocketmqLanePrefix } from '../../command-log/contract.ts'
 import { comparePositions } from '../../command-log/positions.ts'
 import type { InheritedPositions, Partition, PartitionLogState } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -77,9 +77,19 @@ function withoutPassed(state: PartitionLogState): PartitionLogState {
 /** Returns the state with which every new partition starts, given the state of each old partition. Throws 'resize-refused'. */
 export function inheritLogState(states: readonly (PartitionLogState | undefined)[]): PartitionLogState | undefined {
   if (states.every((state) => state === undefined)) return undefined
+  const topicsOfStates = states.map((state) => new Set(Object.keys(state?.positions ?? {}).map((lane) => lane.split('/')[0])))
   const positions: Record<string, string> = {}
   const inherited: Record<string, InheritedPositions[]> = {}
   for (const lane of new Set(states.flatMap((state) => Object.keys({ ...state?.positions, ...state?.inherited })))) {
+    // An app without partitions may have read RocketMQ earlier.
+    if (lane.startsWith(rocketmqLanePrefix)) continue
+    const [topic] = lane.split('/')
+    // The new partitions would look up the start position of such a topic again, and it may have moved.
+    if (topicsOfStates.some((topics) => !topics.has(topic)))
+      throw new HeadraceError(
+        'resize-refused',
+        `Only some partitions have begun the topic ${topic}. Let all partitions connect to it first.`,
+      )
     const old = states.map((state) => state?.positions[lane] ?? null)
     const known = old.filter((position) => position !== null).sort(comparePositions)
     const [lowest = ''] = known
@@ -88,7 +98,7 @@ export function inheritLogState(states: readonly (PartitionLogState | undefined)
         'resize-refused',
         `The topic of ${lane} was recreated, and only some partitions read the new topic. Start the app with the passGap of the other partitions.`,
       )
-    // If an old partition has not begun the lane, the new partitions begin it as that partition would have.
+    // If an old partition has not begun the lane, the new partitions read it from its beginning.
     if (known.length === old.length) positions[lane] = lowest
     const generations = [...states.flatMap((state) => state?.inherited?.[lane] ?? []), old]
     inherited[lane] = [...new Map(generations.map((each) => [each.join(), each])).values()]
