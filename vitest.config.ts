@@ -6,7 +6,9 @@
  * start resolve the same names to dist, which is the code that users run. Each process therefore loads only one copy of
  * the package. No test imports dist.
  */
+import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
+import { relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { configDefaults, defineConfig } from 'vitest/config'
 import { BaseSequencer, DefaultReporter, parseCLI, type TestModule, type TestSpecification } from 'vitest/node'
@@ -32,6 +34,7 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
 
 const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true })
 const namesTests = filter.length > 0 || options.testNamePattern !== undefined
+const isLongRun = filter.join() === '.long.test.ts'
 
 const seed = seedOfRun(here('.'))
 process.env['HEADRACE_SEED'] = String(seed)
@@ -40,17 +43,18 @@ process.env['HEADRACE_SEED'] = String(seed)
 const installs = ['beside', 'dockerfile', 'from-git', 'nestjs', 'new-project'].map((name) => `test/docs/${name}.long.test.ts`)
 
 /** The files that `npm run test:long` leaves out. The Kafka tests need a newer Node.js, which `npm run test:kafka` provides. */
-const leftOut =
-  filter.join() === '.long.test.ts' ? ['test/kafka/**', ...installs.filter((_, index) => index !== seed % installs.length)] : []
+const leftOut = isLongRun ? ['test/kafka/**', ...installs.filter((_, index) => index !== seed % installs.length)] : []
 
 /**
- * Runs the tests that install a project first. Without timings from an earlier run, Vitest runs small files last, but
- * these files are small and still take minutes.
+ * Runs the tests that install a project first, because they take minutes. The other long files follow in a fixed, mixed order.
+ * Vitest would sort them by size, which groups the large files that mostly wait, and the small files that fill the cores.
  */
 class InstallFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
     const rank = ({ moduleId }: TestSpecification): number => (installs.some((file) => moduleId.endsWith(file)) ? 0 : 1)
-    return (await super.sort(files)).toSorted((a, b) => rank(a) - rank(b))
+    const place = ({ moduleId }: TestSpecification): string => hash('sha256', relative(here('.'), moduleId))
+    const mixed = isLongRun ? files.toSorted((a, b) => place(a).localeCompare(place(b))) : await super.sort(files)
+    return mixed.toSorted((a, b) => rank(a) - rank(b))
   }
 }
 

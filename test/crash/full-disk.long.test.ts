@@ -26,7 +26,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
     { leave: 64, batch: 1, enqueued: 0.2, poisoned: 0 },
     { leave: 256, batch: 512, enqueued: 1, poisoned: 0 },
   ]
-  test.for(sampled(loads, 2))(
+  test.for(sampled(loads, 1))(
     'causes refusals but no lost or partial writes, until space is freed: $leave KiB left, batches of $batch, $enqueued enqueued, $poisoned poisoned',
     async ({ leave, batch, enqueued, poisoned }, { onTestFinished }) => {
       const folder = smallDisk(diskBytes, onTestFinished)

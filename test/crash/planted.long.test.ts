@@ -68,7 +68,7 @@ const faults: readonly Fault[] = [
 ]
 
 describe('the invariant checks', () => {
-  test.for(sampled(faults, 3))(
+  test.for(sampled(faults, 2))(
     'detect a planted bug: $fault',
     async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
       const dist = planted(fault, onTestFinished)

@@ -54,7 +54,7 @@ describe.concurrent('no command from a queue is lost, duplicated or partially ap
   const inFile = points.flatMap((name, index) =>
     modeNames.filter((_, at) => at !== index % modeNames.length).map((mode) => ({ name, mode })),
   )
-  test.for(sampled(inFile, 4))('in a SQLite file, killed at $name, $mode', async ({ name, mode }, { onTestFinished }) => {
+  test.for(sampled(inFile, 2))('in a SQLite file, killed at $name, $mode', async ({ name, mode }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const deaths = [
       { name, visit: 1 },

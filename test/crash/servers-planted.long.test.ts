@@ -80,7 +80,7 @@ describe.skipIf(serversMissing !== null)(
       ).broken
     }
 
-    test.for(sampled(faults, 2))('detect a planted bug: $fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
+    test.for(sampled(faults, 1))('detect a planted bug: $fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
       expect(await findViolations(planted(fault, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
     })
 

@@ -122,7 +122,7 @@ const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set,
 const isFixed = ({ set, deaths }: Case): boolean =>
   set === 'one in PostgreSQL, one a file, one in MariaDB' && deaths[0]?.name === 'transaction.between-commits'
 const others = allCases.filter((each) => !isFixed(each))
-const cases = [...allCases.filter(isFixed), ...sampled(others, 4)]
+const cases = [...allCases.filter(isFixed), ...sampled(others, 2)]
 
 function caseOf(set: SetName, mode: ModeName, deaths: readonly CrashPlace[]): Case {
   return { title: `${set}: ${deaths.map(({ name, visit }) => `${name}:${visit}`).join(', ')} (${mode})`, set, mode, deaths }

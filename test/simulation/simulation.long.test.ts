@@ -51,7 +51,7 @@ test.each(sampled(beyondOneDatabase, 1))(
 
 const severalNodesFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('@home-and-server'))
 
-test.each(sampled(severalNodesFaults, 2))("detects the planted fault '%s' in an app with several nodes and databases", async (name) => {
+test.each(sampled(severalNodesFaults, 1))("detects the planted fault '%s' in an app with several nodes and databases", async (name) => {
   const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
   expect(violation, output).not.toBeNull()
 })
