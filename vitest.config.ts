@@ -82,9 +82,10 @@ export default defineConfig({
     // Use more workers than a small machine has cores, because many tests only wait for a server or a timeout.
     maxWorkers: 4,
     sequence: { sequencer: InstallFirst },
-    // The timeouts are long because the first test that needs RabbitMQ waits for the server to start.
-    testTimeout: 200_000,
-    hookTimeout: 200_000,
+    // The timeouts are long because the first test that needs RabbitMQ waits for the server to start, and
+    // because three long files share two cores.
+    testTimeout: 300_000,
+    hookTimeout: 300_000,
     expect: { poll: { timeout: 60_000 } },
   },
 })

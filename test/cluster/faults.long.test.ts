@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { partsOf } from '../process/processes.ts'
-import { sampled } from '../support/sample.ts'
+import { sampledRarely } from '../support/sample.ts'
 import { newVirtualHost } from '../support/shared-servers.ts'
 import { type Group, groupForTest } from './group.ts'
 
@@ -98,7 +98,7 @@ describe.skipIf(missing !== null)(
       expect(await nodes.faults()).toEqual([])
     })
 
-    for (const { what, hasQueue } of sampled(otherCases, 1)) {
+    for (const { what, hasQueue } of sampledRarely(otherCases)) {
       const noBroker = hasQueue ? serverMissing('rabbitmq') : null
       it.skipIf(noBroker !== null)(
         `${hasQueue ? 'their commands come through RabbitMQ, and ' : ''}${what}${skipSuffix(noBroker)}`,

@@ -5,7 +5,7 @@
 import { afterAll, describe, expect, it } from 'vitest'
 import { skipSuffix } from '../crash/disk.ts'
 import { type Engine, serversMissing } from '../crash/servers.ts'
-import { sampled } from '../support/sample.ts'
+import { sampledRarely } from '../support/sample.ts'
 import { Group, stopGroup } from './group.ts'
 import { atMoment, type Moment, moments } from './moments.ts'
 import { endFault, hitOwner, loseDecisionResponse, type OwnerFaultName, ownerFaults, untilResolved } from './owner-faults.ts'
@@ -70,8 +70,7 @@ for (const [ledger, engines] of [
   const isFixed = ({ title }: Case): boolean => fixed[ledger].includes(title)
   const others = ownerCases.filter((each) => !isFixed(each))
   // Reverse the cases for one engine, so that the same seed selects other cases for it.
-  const sample = (cases: readonly Case[], count: number): readonly Case[] =>
-    sampled(ledger === 'mariadb' ? cases : cases.toReversed(), count)
+  const sample = (cases: readonly Case[]): readonly Case[] => sampledRarely(ledger === 'mariadb' ? cases : cases.toReversed())
 
   describe.skipIf(serversMissing !== null)(
     `three nodes apply every batch to ${engines} or to neither, when${skipSuffix(serversMissing)}`,
@@ -84,7 +83,7 @@ for (const [ledger, engines] of [
       }
       afterAll(stop)
 
-      for (const each of [...ownerCases.filter(isFixed), ...sample([...others, ...recoveryCases], 1)]) {
+      for (const each of [...ownerCases.filter(isFixed), ...sample([...others, ...recoveryCases])]) {
         it(each.title, async ({ onTestFailed }) => {
           onTestFailed(stop)
           shared ??= Group.start({ ledger })

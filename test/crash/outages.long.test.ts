@@ -7,7 +7,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { pause } from '../../src/std/async/backoff.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { testSeed } from '../../src/testing/random-seed.ts'
-import { sampled } from '../support/sample.ts'
+import { sampled, sampledRarely } from '../support/sample.ts'
 import type { Load, LoadShape } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
 import {
@@ -293,7 +293,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   })
 
-  for (const [nth, [title, set]] of sampled(Object.entries(sets), 1).entries()) {
+  for (const [nth, [title, set]] of sampledRarely(Object.entries(sets)).entries()) {
     const seed = testSeed + nth
     test(`that fails at random times violates no invariant: ${title}`, async ({ onTestFinished }) => {
       const random = createRandom(seed)

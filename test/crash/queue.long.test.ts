@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { beforeAll, describe, expect, test } from 'vitest'
 import { type CrashPointName, type QueueCrashPointName, queueCrashPointNames } from '../../src/std/crash-point.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { sampled } from '../support/sample.ts'
+import { sampled, sampledRarely } from '../support/sample.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import type { LoadShape } from './load.ts'
 import { type FaultName, planted } from './planted.ts'
@@ -73,7 +73,7 @@ describe.concurrent('no command from a queue is lost, duplicated or partially ap
 
       // 'queue.before-acknowledge' lies between the commit and the acknowledgement, so the queue server redelivers a command that
       // was already applied.
-      test.for(['queue.before-acknowledge', ...sampled(['queue.delivered', 'commit.after-decision'] as const, 1)] as const)(
+      test.for(['queue.before-acknowledge', ...sampledRarely(['queue.delivered', 'commit.after-decision'] as const)] as const)(
         '%s',
         async (name, { onTestFinished }) => {
           stories += 1
@@ -107,7 +107,7 @@ const faults: readonly {
 ]
 
 describe.concurrent('the invariant checks detect a planted bug:', () => {
-  test.for(faults)('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
+  test.for(sampled(faults, 1))('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const dist = planted(fault, onTestFinished)
     const queue = { url: join(dataDir, 'queue.sqlite'), app: 'crash' }

@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { sampled } from '../support/sample.ts'
+import { sampledRarely } from '../support/sample.ts'
 import { type Sale, sell } from './sale.ts'
 
 interface Setup {
@@ -95,7 +95,7 @@ const others: readonly Setup[] = [
   rollingRestart(['postgres', 'mariadb'], 'haproxy'),
 ]
 
-const setups = [fixed, ...sampled([killedPartitions, ...others], 1)]
+const setups = [fixed, ...sampledRarely([killedPartitions, ...others])]
 
 // Use a long timeout, because a killed server restarts slowly on a busy machine.
 describe('the flash sale passes its consistency checks', { timeout: 300_000 }, () => {

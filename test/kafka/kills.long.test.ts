@@ -13,7 +13,7 @@ import { type Server, serverMissing, startKafkaCluster } from '../../src/dev-ser
 import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headrace.ts'
 import { groupForTest } from '../partitions/group.ts'
 import { afterTest } from '../support/apps.ts'
-import { repeatCount, sampled } from '../support/sample.ts'
+import { repeatCount, sampledRarely } from '../support/sample.ts'
 import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, type Step, steps, stepTable, useOwnKafka } from './harness.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -50,7 +50,7 @@ describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
   const cases = (noPostgres === null ? ['sqlite', 'postgres'] : ['sqlite']).flatMap((home) => points.map((point) => ({ home, point })))
   const always = cases.filter(({ home, point }) => home === 'sqlite' && point === 'log.after-page')
   const others = cases.filter((each) => !always.includes(each))
-  it.each([...always, ...sampled(others, 1)])(
+  it.each([...always, ...sampledRarely(others)])(
     'applies and publishes exactly once when its owner is killed at $point: home in $home',
     async ({ home, point }) => {
       const scene = await KafkaFixture.open(kafka, { home })

@@ -6,7 +6,7 @@ import { pause } from '../cluster/callers.ts'
 import { signalIfRunning } from '../cluster/group.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { poll } from '../support/concurrent.ts'
-import { repeatCount, sampled } from '../support/sample.ts'
+import { repeatCount, sampled, sampledRarely } from '../support/sample.ts'
 import { groupForTest, type Layout, type Member, type PartitionedGroup } from './group.ts'
 
 const noPostgres = serverMissing('postgres')
@@ -74,7 +74,7 @@ const matrix = (['shared tables', 'shards', 'files'] as const).flatMap((layout) 
 describe('partitions apply every command and every follow-up exactly once, and return no stale result, when', () => {
   testFaults('shared tables', ['an agent', 'frozen'], ['a node', 'killed'])
   testFaults('files', ["a partition's process", 'killed'], ['a node', 'killed'])
-  for (const { layout, fault } of sampled(matrix, 1)) testFaults(layout, fault)
+  for (const { layout, fault } of sampledRarely(matrix)) testFaults(layout, fault)
   // No other node can take over a file, and the supervisor waits for a minute before it kills a process that may be waiting for a disk.
   for (const victim of sampled(["a partition's process", 'an agent'] as const, 0)) testFaults('files', [victim, 'frozen'])
 

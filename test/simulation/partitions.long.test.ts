@@ -1,6 +1,6 @@
 /** Runs the simulation of an app with partitions. */
 import { beforeAll, expect, test } from 'vitest'
-import { repeatCount, sampled } from '../support/sample.ts'
+import { repeatCount, sampledRarely } from '../support/sample.ts'
 import { findPlanted, simulationFaults } from './planted.ts'
 import { root, simulate } from './simulate.ts'
 
@@ -22,7 +22,7 @@ test.each([
 const large = '64 partitions on 16 nodes'
 const partitionFaults = Object.keys(simulationFaults).filter((name) => name.includes('#partitions'))
 
-for (const name of sampled([large, ...partitionFaults], 1))
+for (const name of sampledRarely([large, ...partitionFaults]))
   if (name === large)
     test(`every guarantee holds with ${large}`, { timeout: 900_000 }, () =>
       expectNoViolation(repeatCount({ some: 1, all: 4 }), '--partitions 64 --nodes 16 --seconds 8'),

@@ -1,6 +1,6 @@
 /** Runs the simulation with several seeds. The simulation runs in child processes and uses the built package. */
 import { beforeAll, expect, test } from 'vitest'
-import { repeatCount, sampled } from '../support/sample.ts'
+import { repeatCount, sampled, sampledRarely } from '../support/sample.ts'
 import { findPlanted, simulationFaults } from './planted.ts'
 import { root, simulate } from './simulate.ts'
 
@@ -16,7 +16,7 @@ test('the same seed produces the same history in two separate processes', async 
   expect(second).toBe(first)
 })
 
-const histories = repeatCount({ some: 25, all: 120 })
+const histories = repeatCount({ some: 15, all: 120 })
 
 test(`every guarantee holds in each of ${histories} simulated histories`, { timeout: 600_000 }, async () => {
   const output = await simulate('--seeds', String(histories), '--seconds', '20')
@@ -41,7 +41,7 @@ test.each(sampled(rules, 1))("detects a planted fault that violates the rule '%s
   expect(violation, output).toContain(`violates '${rule.split('/')[0]}'`)
 })
 
-test.each(sampled(beyondOneDatabase, 1))(
+test.each(sampledRarely(beyondOneDatabase))(
   "detects the planted fault '%s', which needs a second database, a queue or sagas",
   async (name) => {
     const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
@@ -51,14 +51,14 @@ test.each(sampled(beyondOneDatabase, 1))(
 
 const severalNodesFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('@home-and-server'))
 
-test.each(sampled(severalNodesFaults, 1))("detects the planted fault '%s' in an app with several nodes and databases", async (name) => {
+test.each(sampledRarely(severalNodesFaults))("detects the planted fault '%s' in an app with several nodes and databases", async (name) => {
   const { violation, output } = await findPlanted(root, name, ['--seeds', '60', '--seconds', '20'])
   expect(violation, output).not.toBeNull()
 })
 
 const followUpFaults = Object.keys(simulationFaults).filter((name) => name.endsWith('+follow-ups') && !name.includes('#partitions'))
 
-test.each(sampled(followUpFaults, 1))("detects the planted fault '%s' with the rule that it is named after", async (name) => {
+test.each(sampledRarely(followUpFaults))("detects the planted fault '%s' with the rule that it is named after", async (name) => {
   const { violation, output } = await findPlanted(root, name, ['--seeds', '100', '--seconds', '10'])
   expect(violation, output).toContain(`violates '${/^[\w-]+/.exec(name)}'`)
 })

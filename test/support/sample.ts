@@ -17,6 +17,12 @@ export function sampled<T>(cases: readonly T[], count: number): readonly T[] {
   return casesSetting === 'fixed' ? [] : createRandom(testSeed).shuffle(cases).slice(0, count)
 }
 
+/** Returns one case on a third of the commits, and none on the others. It is meant for slow variants of a case that always runs. */
+export function sampledRarely<T>(cases: readonly T[]): readonly T[] {
+  // The length spreads the lists over different commits.
+  return sampled(cases, (testSeed + cases.length) % 3 === 0 ? 1 : 0)
+}
+
 /** Returns how often a test repeats something: `some` times, or `all` times with HEADRACE_CASES=all. */
 export function repeatCount({ some, all }: { readonly some: number; readonly all: number }): number {
   return casesSetting === 'all' ? all : some

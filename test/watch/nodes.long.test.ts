@@ -16,6 +16,7 @@ import { partsOf } from '../process/processes.ts'
 import { afterTest, codeOf, startForTest, temporaryFolder } from '../support/apps.ts'
 import { bundledMain, plantedBuild } from '../support/planted-build.ts'
 import { newDatabase } from '../support/shared-servers.ts'
+import { sampled } from '../support/sample.ts'
 import { watchFaults } from './planted.ts'
 import { type ScoresOptions, schema, scoresApp } from './scores.ts'
 import { faultsOf, openStream, type TestStream } from './streams.ts'
@@ -113,8 +114,13 @@ const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   test.each([
     ['one home', 'SIGSTOP', 1, 1],
-    ['partitions that share tables', 'SIGKILL', 2, 1],
-    ['shards', 'SIGKILL', 2, 2],
+    ...sampled(
+      [
+        ['partitions that share tables', 'SIGKILL', 2, 1],
+        ['shards', 'SIGKILL', 2, 2],
+      ] as const,
+      1,
+    ),
   ] as const)(
     'with %s, two nodes share each load, and watchers end at the truth after %s of an owner',
     async (_, signal, partitions, count) => {

@@ -7,10 +7,16 @@ import { Fleet, Load, timeoutMs } from '../balance/fleet.ts'
 import { get } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
+import { repeatCount } from '../support/sample.ts'
 import { startWatchers } from './many-watchers.ts'
 
 /** The last shelf gets no orders, so its watchers must get no result when they reconnect. */
 const shelves = 21
+/**
+ * Linux queues at most 4,096 connections for a server. On busy cores, more watchers can overflow that queue, and TCP
+ * may then wait for a minute before it tries again.
+ */
+const watcherCount = repeatCount({ some: 2_500, all: 10_000 })
 const missing =
   serverMissing('postgres') ??
   serverMissing('haproxy') ??
@@ -20,16 +26,16 @@ const missing =
 const pathOf = (index: number): string => `/queries/shelf.count?shelf=${index % shelves}`
 
 it.skipIf(missing !== null)(
-  `10,000 watchers get only newer results through a rolling restart, end at the last result, and fail no order${skipSuffix(missing)}`,
+  `${watcherCount} watchers get only newer results through a rolling restart, end at the last result, and fail no order${skipSuffix(missing)}`,
   async () => {
     const fleet = await Fleet.open(join(import.meta.dirname, 'orders-app.mjs'))
     const members = [await fleet.join(), await fleet.join()] as const
     const balancers = [await fleet.balance('haproxy', members[0]), await fleet.balance('nginx', members[0])]
-    // Each balancer gets 2,000 watchers. The other watchers try the nodes in turn, so they also meet nodes that start or stop.
+    // Each balancer gets a fifth of the watchers. The other watchers try the nodes in turn, so they also meet nodes that start or stop.
     const attempts: number[] = []
-    const watchers = await startWatchers(10_000, (index) => {
+    const watchers = await startWatchers(watcherCount, (index) => {
       attempts[index] = (attempts[index] ?? Math.floor(index / shelves)) + 1
-      return `${balancers[Math.floor(index / 2_000)] ?? members[attempts[index] % 2]?.node.url}${pathOf(index)}`
+      return `${balancers[Math.floor((5 * index) / watcherCount)] ?? members[attempts[index] % 2]?.node.url}${pathOf(index)}`
     })
     const loads = balancers.map((url) => new Load(url, 2))
     let stopping: Promise<unknown> | undefined

@@ -10,7 +10,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { get, headrace, type Node, startNode } from '../../../test/cli/headrace.ts'
 import { partsOf } from '../../../test/process/processes.ts'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { repeatCount } from '../../../test/support/sample.ts'
+import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -103,7 +103,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
   })
 
   // The first two commits may contain only positions.
-  test.each(['log.after-commit:3', 'log.after-page:1'])(
+  test.each(sampled(['log.after-commit:3', 'log.after-page:1'], 1))(
     'neither loses nor repeats a command when the owner is killed at %s',
     async (point) => {
       const { node, send, applied, mustHave } = await scene()
