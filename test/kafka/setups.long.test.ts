@@ -70,6 +70,7 @@ describe.skipIf(skipped)(`a broker${skipped}`, () => {
     const scene = await KafkaFixture.open(kafka)
     const { message } = await errorOf(openLog({ url: kafka.server.url }).writer({ app: 'forbidden', topic: scene.events }))
     expect(message).toMatch(/POLICY_VIOLATION\). Ask the platform team. You can also create the topic yourself/)
+    expect(message).toContain('--partitions 1 --config cleanup.policy=compact --config segment.bytes=52428800')
   })
 
   it('that is too old is refused, and the error names the versions', async () => {

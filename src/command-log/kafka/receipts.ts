@@ -32,7 +32,8 @@ export async function makeReceiptTopic(session: Session, name: string, replicas:
   if (result?.errorCode !== 0 && result?.errorCode !== codes.topicExists) {
     const operation = { description: `create the topic '${name}'`, privileges: 'Create on the topic' }
     const { code, message, details } = session.refusal(result?.errorCode, operation, result?.errorMessage)
-    const command = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1 --config cleanup.policy=compact`
+    const flags = configs.map((config) => `--config ${config.name}=${config.value}`).join(' ')
+    const command = `kafka-topics.sh --bootstrap-server HOST --create --topic ${name} --partitions 1 ${flags}`
     throw new HeadraceError(code, `${message} You can also create the topic yourself: ${command}`, { details: { ...details } })
   }
   const describe = async (): Promise<Partition> => partitionsIn(await describeTopics(session, [name]), name)[0] as Partition
