@@ -23,10 +23,12 @@ import { createInterface } from 'node:readline'
 import { pathToFileURL } from 'node:url'
 
 const { dist, dataDir, skus, unitsPerSku, buyers, balancePerBuyer, price, creditMax, places = {}, queue } = JSON.parse(process.argv[2])
-const load = (file) => import(new URL(file, pathToFileURL(`${dist}/`)).href)
+// The bundle, which `headrace start` runs, loads in half the time. A build with a planted bug has no bundle.
+const entryFolder = existsSync(join(dist, 'bundle')) ? join(dist, 'bundle') : dist
+const load = (file, folder = entryFolder) => import(pathToFileURL(join(folder, file)).href)
 const { accept, command, defineApp, reject, table } = await load('index.js')
 const { sqlite } = await load('entries/sqlite.js')
-const { listen } = await load('std/diagnostics.js')
+const { listen } = await load('std/diagnostics.js', dist)
 
 /** Defines a database on a server if `places` has a URL for it, and otherwise a SQLite file. */
 const databaseOf = async (name, options) => {
