@@ -75,7 +75,7 @@ export default defineConfig({
       './test/support/shared-servers-setup.ts',
       './test/support/state-folder-setup.ts',
     ],
-    setupFiles: ['./test/support/attention-sources.ts', './test/support/no-defects.ts', './test/support/seeded-properties.ts'],
+    setupFiles: ['./test/support/file-cleanup.ts', './test/support/no-defects.ts', './test/support/seeded-properties.ts'],
     reporters: [namesTests ? 'default' : new FailuresOnly(), './scripts/summary-reporter.mjs'],
     // Load modules only once for all test files of a worker. Otherwise loading takes half of the time of the short tests.
     isolate: false,

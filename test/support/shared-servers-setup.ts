@@ -13,6 +13,7 @@ import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import type { TestProject } from 'vitest/node'
 import { testCacheFolder } from '../../src/dev-servers/cache-folder.ts'
+import type { RabbitmqServer } from '../../src/dev-servers/rabbitmq.ts'
 import { type Server, startKafka, startMariadb, startPostgres, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
 import { memoryFolder } from './memory-folder.ts'
 
@@ -42,7 +43,8 @@ const servers: Readonly<Record<string, SharedServer>> = {
         maxConnections: connectionsMax,
         maxPreparedTransactions: preparedMax,
         parentFolder: memoryFolder(),
-        args: ['-c', 'max_wal_size=256MB', '-c', 'full_page_writes=off'],
+        // Autovacuum would start a process for each database every minute, including the hundreds that finished tests have left.
+        args: ['-c', 'max_wal_size=256MB', '-c', 'full_page_writes=off', '-c', 'autovacuum=off'],
       })
       // The server requires a password only from members of the role `asks_password`. See `roleWithPassword`.
       const rules = join(server.directory, 'pg_hba.conf')
@@ -71,7 +73,14 @@ const servers: Readonly<Record<string, SharedServer>> = {
   },
   kafka: { start: () => startKafka(), create: async () => undefined },
   rabbitmq: {
-    start: () => startRabbitmq({ virtualHosts, parentFolder: memoryFolder() }),
+    start: () =>
+      startRabbitmq({
+        virtualHosts,
+        parentFolder: memoryFolder(),
+        // When the write-ahead log is full, the broker flushes every quorum queue, and declarations wait until it has finished.
+        // With thousands of queues on a busy machine, that takes seconds. This log is large enough for a whole run.
+        settings: { 'raft.wal_max_size_bytes': 256 * 1024 ** 2, 'vm_memory_high_watermark.absolute': '2GB' },
+      }),
     async create(_server, name) {
       if (!virtualHosts.includes(name)) throw new Error(`All ${virtualHostsMax} virtual hosts are taken: raise virtualHostsMax.`)
     },
@@ -93,9 +102,16 @@ export default async function setup({ provide }: TestProject): Promise<() => Pro
     return new URL(name, `${server.url.replace(/\/\w*$/, '')}/`).href
   }
 
+  async function deleteVirtualHost(name: string): Promise<void> {
+    const server = (await started.get('rabbitmq')?.server) as RabbitmqServer
+    // A virtual host that remains only slows the run, so a timeout on a busy machine must not fail the test file.
+    await server.ctl('delete_vhost', name).catch((error: unknown) => console.warn(`Could not delete the virtual host ${name}: ${error}`))
+  }
+
   const urlServer = createServer((request, response) => {
-    newUrl(String(request.url?.slice(1))).then(
-      (url) => response.end(url),
+    const handle = request.method === 'DELETE' ? deleteVirtualHost : newUrl
+    handle(String(request.url?.slice(1))).then(
+      (body) => response.end(body),
       (error: unknown) => response.writeHead(500).end(String(error)),
     )
   })

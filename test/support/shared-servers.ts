@@ -9,7 +9,7 @@ import { inject } from 'vitest'
  * Returns the URL of an empty database that only the caller uses. On MariaDB, XA transaction ids are global to the
  * server, so each test must use a unique deployment name.
  */
-export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => requestUrl(kind)
+export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => request(kind)
 
 /** Like `newDatabase('postgres')`, but the database has the given encoding instead of UTF8. */
 export async function newDatabaseIn(encoding: string): Promise<string> {
@@ -22,11 +22,22 @@ export async function newDatabaseIn(encoding: string): Promise<string> {
   return url.href
 }
 
-/** Returns the URL of an empty RabbitMQ virtual host that only the caller uses. */
-export const newVirtualHost = (): Promise<string> => requestUrl('rabbitmq')
+const virtualHosts: string[] = []
+
+/** Returns the URL of an empty RabbitMQ virtual host that only the caller uses. It is deleted at the end of the test file. */
+export async function newVirtualHost(): Promise<string> {
+  const url = await request('rabbitmq')
+  virtualHosts.push(new URL(url).pathname.slice(1))
+  return url
+}
+
+/** Deletes the virtual hosts that this process has requested. Idle quorum queues would use CPU time for the rest of the run. */
+export async function deleteVirtualHosts(): Promise<void> {
+  for (const name of virtualHosts.splice(0)) await request(name, 'DELETE')
+}
 
 /** Returns the port of the shared Kafka broker. Each test must use its own names for topics, groups and clients. */
-export const sharedKafkaPort = async (): Promise<number> => Number(new URL(await requestUrl('kafka')).port)
+export const sharedKafkaPort = async (): Promise<number> => Number(new URL(await request('kafka')).port)
 
 /**
  * Returns the SQL that creates a PostgreSQL role that must log in with a password. Roles are global to the server, so
@@ -35,8 +46,8 @@ export const sharedKafkaPort = async (): Promise<number> => Number(new URL(await
 export const roleWithPassword = (name: string, password: string): string =>
   `create role ${name} login password '${password}' in role asks_password`
 
-async function requestUrl(kind: string): Promise<string> {
-  const response = await fetch(`${inject('sharedServers')}/${kind}`)
+async function request(path: string, method = 'GET'): Promise<string> {
+  const response = await fetch(`${inject('sharedServers')}/${path}`, { method })
   const body = await response.text()
   if (!response.ok) throw new Error(body)
   return body

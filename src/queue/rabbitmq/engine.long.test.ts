@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
-import { afterAll, beforeAll, describe, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, it } from 'vitest'
 import { pause } from '../../std/async/backoff.ts'
 import { engineConformance } from '../test-support/conformance.ts'
 import { newVirtualHost } from '../../../test/support/shared-servers.ts'
@@ -209,9 +209,9 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       const properties = (messageId: string) => ({ messageId, headers: { 'headrace:key': 'k' } })
       const ids = Array.from({ length: 12 }, (_, index) => String(index))
       for (const id of ids) {
-        // Reload the module to simulate a new process that sends the remaining messages.
-        if (id === '6') vi.resetModules()
-        const { toDelayed } = await import('./delay-queues.ts')
+        // A second copy of the module simulates a new process that sends the remaining messages.
+        const copy = `./delay-queues.ts?process=${Number(id) < 6 ? 1 : 2}`
+        const { toDelayed } = (await import(copy)) as typeof import('./delay-queues.ts')
         await (topic as unknown as DeadLettersHost).sendConfirmed([toDelayed('moment', Buffer.from('1'), properties(id), dueAt)])
         await pause(20)
       }
