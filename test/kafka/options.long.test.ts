@@ -20,6 +20,7 @@ import {
   steps,
   useKafka,
 } from './harness.ts'
+import { readNext } from '../support/log-reader.ts'
 
 describe.skipIf(skipped)(`kafkaLog${skipped}`, () => {
   const kafka = useKafka()
@@ -102,7 +103,7 @@ describe.skipIf(skipped)(`kafkaLog${skipped}`, () => {
     const reader = await openLog({ url: kafka.server.url }).reader({ app: scene.name, positions: new Map() })
     const places = new Set<string>()
     while (places.size < count) {
-      const entries = await reader.read()
+      const entries = await readNext(reader)
       expect(entries.length).toBeLessThanOrEqual(sliceMax)
       for (const { message } of entries) if (message !== null) places.add(message.place)
     }

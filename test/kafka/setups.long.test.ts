@@ -107,6 +107,13 @@ describe.skipIf(skipped)(`a broker${skipped}`, () => {
       await kafka.producer.session.callAny(({ client, connection }) =>
         client.alterClientQuotasV1.api.async(connection, entries as never, false),
       )
+      // The controller confirms the quota before the broker has learned of it.
+      const components = [{ entityType: 'client-id', matchType: 0, match: clientId }]
+      const described = () =>
+        kafka.producer.session.callAny(({ client, connection }) =>
+          client.describeClientQuotasV0.api.async(connection, components as never, false),
+        )
+      await expect.poll(async () => (await described()).entries).toHaveLength(1)
     }
 
     it('and a producer quota gets all events, although its throttle time is longer than the timeout', async () => {
@@ -131,13 +138,18 @@ describe.skipIf(skipped)(`a broker${skipped}`, () => {
     it('and a consumer quota that is too small for one batch is reported, and delivers the other partitions', async () => {
       const scene = await KafkaFixture.open(kafka, { partitions: 2 })
       await setQuota(scene.name, 'consumer_byte_rate', 50_000)
-      await scene.send([110_000, 1].map((bytes, partition) => ({ key: '', body: 'x'.repeat(bytes), partition })))
+      // The broker averages the rate over a window of varying length, so the batch must exceed the quota by far.
+      await scene.send([250_000, 1].map((bytes, partition) => ({ key: '', body: 'x'.repeat(bytes), partition })))
       const log = openLog({ url: kafka.server.url, clientId: scene.name, timeoutMs: 1_000 })
       const reader = await vi.waitFor(() => log.reader({ app: scene.name, positions: new Map() }), 60_000)
-      for (let [isRead, isReported] = [false, false]; !isRead || !isReported; ) {
-        if ((await reader.read()).some(({ message }) => message !== null)) isRead = true
-        if (reader.trouble?.message.includes('consumer_byte_rate')) isReported = true
-      }
+      const seen = { sizes: [] as unknown[], isReported: false }
+      await expect
+        .poll(async () => {
+          for (const { message } of await reader.read()) if (message !== null) seen.sizes.push(message.body?.length)
+          if (reader.trouble?.message.includes('consumer_byte_rate')) seen.isReported = true
+          return seen
+        })
+        .toEqual({ sizes: [1], isReported: true })
     })
 
     it('and a consumer quota delivers all commands without an error', async () => {

@@ -42,6 +42,7 @@ import {
 import { toRocketmqMessage } from './message.ts'
 import { Positions } from './positions.ts'
 import { BrokerTopic } from './broker-topic.ts'
+import { readNext } from '../../../test/support/log-reader.ts'
 
 const onlyWithAll = repeatCount({ some: 0, all: 1 }) > 0 ? '' : ' (skipped: runs with HEADRACE_CASES=all)'
 
@@ -129,7 +130,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       const reader = await readerOf(logAt(broker.url, { invisibleMs: 6_000 }), app)
       const entries: LogEntry[] = []
       while (reader.settledAt === null) {
-        const more = await reader.read()
+        const more = await readNext(reader)
         entries.push(...more)
         await reader.acknowledge?.(more)
       }
@@ -147,7 +148,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       expect(reader.lagMs).toBeGreaterThan(1_900)
       expect(reader.lagMs).toBeLessThan(performance.now() - startedAt)
       await reader.acknowledge?.(delivered)
-      while (reader.lagMs !== 0) await reader.acknowledge?.(await reader.read())
+      while (reader.lagMs !== 0) await reader.acknowledge?.(await readNext(reader))
     })
 
     test.concurrent('reads several topics, and reports each topic under the name that the app uses', async () => {
@@ -194,13 +195,13 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       const proxy = await proxied()
       const reader = await readerOf(logAt(urlAt(broker, proxy.port), { invisibleMs: 2_000 }), app)
       proxy.cut()
-      while (reader.trouble === null) await reader.read()
+      while (reader.trouble === null) await readNext(reader)
       expect(reader.trouble).toMatchObject({ code: 'engine-unavailable' })
       expect(reader.lagMs).toBeNull()
       proxy.heal()
       await publish(logAt(broker.url), `${app}.commands`, steps(3, 1))
       await take(reader, 3)
-      while (reader.trouble !== null) await reader.read()
+      while (reader.trouble !== null) await readNext(reader)
     })
 
     test('stops reading when its consumer group is no longer ordered', async () => {
@@ -209,7 +210,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       const reader = await readerOf(logAt(urlAt(broker, proxy.port)), app)
       await broker.makeGroup(app, { isOrdered: false })
       proxy.cut()
-      while (reader.trouble === null) await reader.read()
+      while (reader.trouble === null) await readNext(reader)
       proxy.heal()
       await publish(logAt(broker.url), `${app}.commands`, steps(1, 1))
       while (reader.trouble?.code !== 'engine-refused') expect(await readMessages(reader)).toEqual([])
