@@ -4,6 +4,7 @@ import { afterTest } from '../../../../test/support/apps.ts'
 import { type RocketmqServer, rocketmqArtifacts, rocketmqMissing } from '../../../dev-servers/test-support/rocketmq.ts'
 import type { LogEngine, LogEntry, LogEvent, LogReader } from '../../contract.ts'
 import { type RocketmqLogOptions, rocketmqLog } from '../engine.ts'
+import { readNext } from '../../../../test/support/log-reader.ts'
 
 /** A suffix for test names that explains why the RocketMQ tests are skipped. Empty if the tests can run. */
 export const skipped = await brokerSkipSuffix(rocketmqMissing(), rocketmqArtifacts)
@@ -64,7 +65,7 @@ export const idOf = ({ message }: LogEntry): string => message?.headers['id'] ??
 
 /** Reads once, and leaves out the entries that only store a position. */
 export const readMessages = async (reader: LogReader): Promise<LogEntry[]> =>
-  (await reader.read()).filter(({ message }) => message !== null)
+  (await readNext(reader)).filter(({ message }) => message !== null)
 
 /** Reads until `count` distinct message ids have arrived. Acknowledges the messages unless `keeps` is true. */
 export async function take(reader: LogReader, count: number, { keeps = false } = {}): Promise<LogEntry[]> {
