@@ -4,6 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { kafkaLog } from '../../src/entries/kafka.ts'
 import { SqliteHome } from '../../src/home/sqlite/home.ts'
 import { pause } from '../../src/std/async/backoff.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
 import { afterTest, errorOf, Gates, collectEvents, stateOf, sendCommand } from '../support/apps.ts'
@@ -149,6 +150,22 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     isUnavailable = false
     await scene.waitForRows(4)
     expectOnceInOrder(await scene.applied(), 4)
+  })
+
+  it('whose validation fails after the app has stopped cause no warning, and are applied at the next start', async () => {
+    const scene = await KafkaFixture.open(kafka, { partitions: 1 })
+    const validation = deferred<void>()
+    const check = vi.fn(() => validation.promise)
+    const app = await scene.start({ check })
+    await scene.send(steps(0, 1))
+    await expect.poll(() => check).toHaveBeenCalled()
+    await app.stop()
+    const notices = collectEvents('headrace:notice')
+    validation.reject(new Error('The pool is closed.'))
+    await pause(1)
+    expect(notices).toEqual([])
+    await scene.start()
+    await scene.waitForRows(1)
   })
 
   it('that were already applied do not become dead events if they are resent and their validation throws', async () => {

@@ -263,6 +263,8 @@ export class LogIntake {
   }
 
   #refuse(incoming: IncomingEntry, command: CommandMessage | null, error: unknown): Promise<void> | null {
+    // A validation can outlast the owner. The message then stays unfinished, and the next owner reads it again.
+    if (this.#dependencies.stopped.aborted) return null
     const reason = headraceErrorOf(error, 'message-invalid')
     const { id, place } = incoming.message
     if (command !== null && !permanentErrorCodes.includes(reason.code)) {

@@ -179,6 +179,8 @@ export class Intake {
    * another program becomes a dead letter of the queue, unless it duplicates a known command.
    */
   async #refuse(message: QueueMessage, command: CommandMessage | null, error: unknown, delivery: Delivery): Promise<void> {
+    // A validation can outlast the owner. The message then stays in the queue for the next owner.
+    if (this.#lifetime.isClosed) return delivery.leave()
     const refusal = headraceErrorOf(error, 'message-invalid')
     if (command === null) return this.#deadLetter(message, refusal, delivery)
     const definition = this.#definition.commands.get(command.command) ?? null
@@ -190,7 +192,6 @@ export class Intake {
     }
     this.#validationFailures.remove(message.id)
     const accepted = acceptedCommandOf(message, command)
-    if (this.#lifetime.isClosed) return delivery.leave()
     if (accepted === null) {
       // Check in the background whether home has an earlier copy of this refused command. Later messages proceed in the meantime,
       // so many invalid messages can share one lookup.
