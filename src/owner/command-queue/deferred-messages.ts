@@ -66,6 +66,8 @@ export class DeferredMessages<Message extends DeferrableMessage> {
       if (signal.aborted) return
       try {
         await admit(head)
+        // During a stop, `admit` leaves the message in the queue, so `has` must still find it.
+        if (signal.aborted) return
         queue.shift()
         this.#updateCounts(head, -1)
         failures = 0
