@@ -84,6 +84,10 @@ describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
       ...{ principal: 'User:app', host: '*', operation: operations[operation], permissionType: allow },
     }))
     await kafka.producer.session.callAny(({ client, connection }) => client.createAclsV3.api.async(connection, acls as never))
+    // The controller confirms the privileges before the broker has learned of them. The broker applies them in order.
+    const described = () =>
+      kafka.producer.session.callAny(({ client, connection }) => client.describeAclsV3.api.async(connection, acls.at(-1) as never))
+    await expect.poll(async () => (await described()).resources).toHaveLength(1)
   }
 
   it.each(Object.keys(urls) as (keyof typeof urls)[])(
@@ -111,10 +115,10 @@ describe.skipIf(skipped)(`a Kafka user${skipped}`, () => {
     const privileges = privilegesOf(scene)
     const start = () => scene.start({ emits: true, log: { url: urls.plain() } })
     for (const privilege of privileges.slice(0, 5)) {
-      expect(await errorOf(start())).toMatchObject({
-        code: 'engine-refused',
-        message: expect.stringMatching(`'${privilege[2]}'.*Grant .*${privilege[0]}`),
-      })
+      // A start does not wait for a slow event topic, and then fails with a later privilege.
+      await expect
+        .poll(() => errorOf(start()))
+        .toMatchObject({ code: 'engine-refused', message: expect.stringMatching(`'${privilege[2]}'.*Grant .*${privilege[0]}`) })
       await grant([privilege])
     }
     const notices = collectEvents('headrace:notice')

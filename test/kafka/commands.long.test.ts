@@ -146,6 +146,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     const app = await scene.start({ check, retryBaseMs: 2_000 })
     await scene.send([...steps(0, 3, 1).map((each) => ({ ...each, partition: 0 })), { ...steps(3, 4)[0], partition: 1 } as never])
     await expect.poll(() => stateOf(app, 'step', 's3')).toMatchObject({ state: 'done' })
+    await expect.poll(() => stateOf(app, 'step', 's0')).toMatchObject({ state: 'done' })
     expect((await scene.applied()).map(({ n }) => n).sort()).toEqual([0, 3])
     isUnavailable = false
     await scene.waitForRows(4)
@@ -262,7 +263,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     gates.open('save')
     await held.outcome
     await expect.poll(async () => (await logHealthMetrics(app))?.troubleMs).toBeGreaterThan(300)
-    expect((await app.status()).counts.deadEvents).toBe(50)
+    await expect.poll(async () => (await app.status()).counts.deadEvents).toBe(50)
     await sendCommand(app, 'step', { key: 'own', n: 1 }).outcome
   })
 

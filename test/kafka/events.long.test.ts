@@ -56,7 +56,11 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
       ['-P', '-t', scene.events, '-K|', '-X', 'partitioner=murmur2'],
       keys.map((key) => `${key}|"theirs"\n`).join(''),
     )
-    const lines = (await kcat(kafka.server, ['-C', '-e', '-q', '-t', scene.events, '-f', '%k %p %s %h\n'])).trimEnd().split('\n')
+    const consume = async () =>
+      (await kcat(kafka.server, ['-C', '-e', '-q', '-t', scene.events, '-f', '%k %p %s %h\n'])).trimEnd().split('\n')
+    // The broker writes the commit markers after it has confirmed the transaction.
+    await expect.poll(consume).toHaveLength(10)
+    const lines = await consume()
     const placed = (marker: string): string[] => lines.flatMap((line) => (line.includes(marker) ? [line.split(' ', 2).join()] : [])).sort()
     expect(placed('"ours" id=e1,type=sold')).toHaveLength(5)
     expect(placed('ours')).toEqual(placed('theirs'))

@@ -30,7 +30,14 @@ async function node(scene: KafkaFixture, more: Readonly<Record<string, string>> 
 function signal({ child }: Node, name: NodeJS.Signals): void {
   if (child.exitCode !== null || child.signalCode !== null) return
   const children = readFileSync(`/proc/${child.pid}/task/${child.pid}/children`, 'utf8').split(' ').filter(Boolean)
-  for (const pid of [child.pid, ...children]) process.kill(Number(pid), name)
+  for (const pid of [child.pid, ...children]) {
+    try {
+      process.kill(Number(pid), name)
+    } catch (error) {
+      // A child exits by itself when its parent is killed.
+      if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
+    }
+  }
 }
 
 async function expectWhole(scene: KafkaFixture, count: number): Promise<void> {

@@ -78,7 +78,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
         virtualHosts,
         parentFolder: memoryFolder(),
         // When the write-ahead log is full, the broker flushes every quorum queue, and declarations wait until it has finished.
-        // With thousands of queues on a busy machine, that takes seconds. This log is large enough for a whole run.
+        // With thousands of queues on a busy machine, that takes seconds. A larger log is full less often.
         settings: { 'raft.wal_max_size_bytes': 256 * 1024 ** 2, 'vm_memory_high_watermark.absolute': '2GB' },
       }),
     async create(_server, name) {
