@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import type { Client } from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { onFinished, poll, trackConcurrentTests } from '../../test/support/concurrent.ts'
+import { onFinished, poll } from '../../test/support/concurrent.ts'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { codeOf, nextEvent, temporaryFolder } from '../../test/support/apps.ts'
 import { refusingAddress } from '../../test/support/refusing-address.ts'
@@ -97,8 +97,6 @@ it.skipIf(missing !== null)(
 )
 
 describe.skipIf(missing !== null)(`a node in a cluster${skipSuffix(missing)}`, { timeout: 30_000 }, () => {
-  trackConcurrentTests()
-
   /**
    * Starts an owner named 'a', which the other nodes reach through a proxy. If `extra` is true, the owner runs a newer
    * version of the app, with one more command.

@@ -1,6 +1,6 @@
 /** The shared test suite for the guarantees that both balancers, HAProxy and nginx, must provide. */
 import { describe, expect, it } from 'vitest'
-import { poll, trackConcurrentTests } from '../support/concurrent.ts'
+import { poll } from '../support/concurrent.ts'
 import { type RunningBalancer, type BalanceOptions, configurationOf, startBalancer } from '../../src/balance/start.ts'
 import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
@@ -18,8 +18,6 @@ export const urls = (nodes: FakeCluster): string[] => nodes.all.map(({ url }) =>
 export function describeBalancer(program: 'haproxy' | 'nginx'): void {
   describe(program, () => {
     const missing = serverMissing(program)
-
-    trackConcurrentTests()
 
     describe.skipIf(missing !== null).concurrent(['in front of nodes', ...(missing === null ? [] : [missing])].join('; '), () => {
       it('sends requests to the nodes that are listed as ready, as the list changes', async () => {

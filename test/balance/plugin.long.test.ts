@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { poll, trackConcurrentTests } from '../support/concurrent.ts'
+import { poll } from '../support/concurrent.ts'
 import { NodeDiscovery } from '../../src/balance/node-discovery.ts'
 import { configurationOf } from '../../src/balance/start.ts'
 import { createServer, headrace, serve } from '../../src/edge/index.ts'
@@ -60,8 +60,6 @@ const session = { cookie: 'session=1' }
 const listResponders = async (url: string): Promise<string[]> => [...(await countResponders(url, 20, session)).keys()].sort()
 const listed = async ({ operations }: Pick<Inside, 'operations'>): Promise<unknown> =>
   (await get(`${operations}/admin/nodes`)).body['nodes']
-
-trackConcurrentTests()
 
 describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')

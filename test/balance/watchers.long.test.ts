@@ -8,12 +8,10 @@ import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-ser
 import { main } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { poll, trackConcurrentTests } from '../support/concurrent.ts'
+import { poll } from '../support/concurrent.ts'
 import { closeWatchers, startWatchers, type Watcher } from '../watch/many-watchers.ts'
 import { startTestBalancer, urls } from './balancer-suite.ts'
 import { countResponders, FakeCluster, type FakeNode } from './fake-cluster.ts'
-
-trackConcurrentTests()
 
 /** The path has a plugin's prefix, and an ending from which nginx would derive a content type. */
 const watch = (url: string, count: number): Promise<Watcher[]> => startWatchers(count, () => `${url}/shop/queries/page.html?id=1`)

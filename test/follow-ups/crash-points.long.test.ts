@@ -10,11 +10,8 @@ import { describe, expect, test } from 'vitest'
 import { performCrashPointNames } from '../../src/std/crash-point.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
-import { trackConcurrentTests } from '../support/concurrent.ts'
 import { sampled } from '../support/sample.ts'
 import { type Layout, layoutMissing, layouts, World } from './world.ts'
-
-trackConcurrentTests()
 
 const program = fileURLToPath(new URL('sell-one-seat.mjs', import.meta.url))
 

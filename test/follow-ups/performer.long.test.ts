@@ -2,12 +2,10 @@
 import { describe, expect, test } from 'vitest'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest } from '../support/apps.ts'
-import { poll, trackConcurrentTests } from '../support/concurrent.ts'
+import { poll } from '../support/concurrent.ts'
 import { sampled } from '../support/sample.ts'
 import { appliedJobs, deadLettersOf, isRunning, type Job, ownersOf, performersOf, sendJobs } from './nodes.ts'
 import { World } from './world.ts'
-
-trackConcurrentTests()
 
 const call = (name: string): Job => ({ command: 'job.call', name })
 const never = (): Promise<never> => deferred<never>().promise

@@ -9,12 +9,10 @@ import { testSeed } from '../../src/testing/random-seed.ts'
 import { type Node, post } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
-import { poll, trackConcurrentTests } from '../support/concurrent.ts'
+import { poll } from '../support/concurrent.ts'
 import { repeatCount } from '../support/sample.ts'
 import { deadLettersOf, ownerName, ownersOf, performersOf } from './nodes.ts'
 import { layoutMissing, type Step, World } from './world.ts'
-
-trackConcurrentTests()
 
 const killCount = repeatCount({ some: 4, all: 200 })
 const buyerCount = 12

@@ -3,11 +3,9 @@ import { describe, expect, test } from 'vitest'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { get, type Node, post } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { poll, trackConcurrentTests } from '../support/concurrent.ts'
+import { poll } from '../support/concurrent.ts'
 import { appliedJobs, deadLettersOf, handOver, isRunning, type Job, ownerName, performersOf, sendJobs } from './nodes.ts'
 import { layoutMissing, World } from './world.ts'
-
-trackConcurrentTests()
 
 const missing = layoutMissing('PostgreSQL')
 

@@ -4,12 +4,10 @@ import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { start } from '../../src/partitions/test-support/bank.ts'
 import { headrace } from '../cli/headrace.ts'
-import { trackConcurrentTests } from '../support/concurrent.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { ledger } from './ledger.ts'
 import { newSite } from './site.ts'
 
-trackConcurrentTests()
 const missing = serverMissing('postgres')
 const fileOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { z } from 'zod'
-import { onFinished } from './concurrent.ts'
+import { isFromFinishedTest, onFinished } from './concurrent.ts'
 import type { Rates } from '../../src/app/rate-limits.ts'
 import { type DiagnosticEvents, type DiagnosticName, listen } from '../../src/std/diagnostics.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
@@ -41,10 +41,13 @@ export async function startForTest<T extends App>(app: T): Promise<T> {
 export const isMachineNotice = (event: object): boolean =>
   ['room', 'room-disk', 'room-memory'].includes((event as { details?: { check?: string } }).details?.check ?? '')
 
-/** Collects all diagnostic events with this name until the test ends. Ignores notices about the capacity of the test machine. */
+/**
+ * Collects all diagnostic events with this name until the test ends. Ignores the events of earlier tests, and notices about
+ * the capacity of the test machine.
+ */
 export function collectEvents<Name extends DiagnosticName>(name: Name): DiagnosticEvents[Name][] {
   const events: DiagnosticEvents[Name][] = []
-  afterTest(listen(name, (event) => isMachineNotice(event) || events.push(event)))
+  afterTest(listen(name, (event) => isFromFinishedTest() || isMachineNotice(event) || events.push(event)))
   return events
 }
 
@@ -55,7 +58,7 @@ export function nextEvent<Name extends DiagnosticName>(
 ): Promise<DiagnosticEvents[Name]> {
   const seen = deferred<DiagnosticEvents[Name]>()
   const stop = listen(name, (event) => {
-    if (!matches(event)) return
+    if (isFromFinishedTest() || !matches(event)) return
     stop()
     seen.resolve(event)
   })

@@ -10,7 +10,6 @@ import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { trackConcurrentTests } from '../../../test/support/concurrent.ts'
 import { refusingAddress } from '../../../test/support/refusing-address.ts'
 import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { checkStatus, type Route, Session } from '../../connections/rocketmq/session.ts'
@@ -82,8 +81,6 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
   }
 
   describe('the reader', () => {
-    trackConcurrentTests()
-
     test('returns the published messages in order within each message group', async () => {
       const app = await appWith(200, 5)
       const entries = await take(await readerOf(logAt(broker.url), app), 200)

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest'
 import { type LedgerOptions, ledger } from '../../../test/resize/ledger.ts'
 import { newSite, type Site } from '../../../test/resize/site.ts'
 import { errorOf } from '../../../test/support/apps.ts'
-import { poll, trackConcurrentTests } from '../../../test/support/concurrent.ts'
+import { poll } from '../../../test/support/concurrent.ts'
 import { newDatabaseIn } from '../../../test/support/shared-servers.ts'
 import { captureWarnings } from '../../../test/support/warnings.ts'
 import { resizeTargetOf } from '../../cli/partitions/resize-target.ts'
@@ -21,7 +21,6 @@ import { readSealedHomes } from '../postgres/sealed-outcomes.ts'
 import { whileHeld } from './hold.ts'
 import { planResize, resize } from './resize.ts'
 
-trackConcurrentTests()
 const missing = serverMissing('postgres')
 const polling = { timeout: 30_000 }
 

@@ -1,6 +1,6 @@
 /** Tests locks on etcd when leases expire, clients die, connections break and data is lost. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { onFinished, poll, trackConcurrentTests } from '../../../test/support/concurrent.ts'
+import { onFinished, poll } from '../../../test/support/concurrent.ts'
 import { etcdConnection } from '../../connections/etcd/connection.ts'
 import { startRequestProxy } from '../../connections/etcd/test-support/request-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -15,7 +15,6 @@ import { KeyLeases } from './key-leases.ts'
 const missing = serverMissing('etcd')
 
 describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? '' : ` (${missing})`}`, () => {
-  trackConcurrentTests()
   let server: Server
   beforeAll(async () => {
     server = await startEtcd()

@@ -2,7 +2,6 @@
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { trackConcurrentTests } from '../../../test/support/concurrent.ts'
 import { afterTest, codeOf, collectEvents, nextEvent, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -80,8 +79,6 @@ async function shop(withFile: boolean, limits: AppOptions = {}) {
 }
 
 const committed = { status: 'committed' }
-
-trackConcurrentTests()
 
 describe.skipIf(missing !== null).each(['PostgreSQL', 'a file'])(`with home in %s${skipped}`, { timeout: 60_000 }, (home) => {
   it.concurrent.each([

@@ -1,7 +1,7 @@
 /** Tests what the doctor reports on PostgreSQL for the different ways in which a lock can be held. */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, test, vi } from 'vitest'
-import { onFinished, trackConcurrentTests } from '../../../test/support/concurrent.ts'
+import { onFinished } from '../../../test/support/concurrent.ts'
 import { sendCommand } from '../../../test/support/apps.ts'
 import type { App } from '../../app/contract.ts'
 import { diagnose } from '../../link/app-health-diagnostics.ts'
@@ -44,8 +44,6 @@ function cause(app: App, found: RegExp): Promise<Finding> {
   }
   return vi.waitFor(firstFinding, { timeout: 30_000, interval: 250 })
 }
-
-trackConcurrentTests()
 
 // The tests run concurrently, because each test must wait until a problem has lasted long enough to be reported.
 describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? '' : skipped(missing)}`, () => {
