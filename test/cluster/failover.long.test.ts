@@ -102,8 +102,11 @@ describe.skipIf(serversMissing !== null)(
       it(`if home loses ${each.title} (${each.ledger})`, async () => {
         const { group, first } = await failOver('home', each)
         await poll(() => noticesWithAhead(group, 'ledger')).not.toEqual([])
+        // The ledger can count only the batches that wrote to it, so its range has an open end. Home's own notice has the exact end.
+        const countsAll = ({ lostFrom, lostTo, msg }: LogLine): boolean =>
+          Number(lostFrom) <= first && Number(lostTo) - Number(lostFrom) + 1 >= each.commands && msg.includes('and any later ones')
+        expect(noticesWithAhead(group, 'ledger').filter(countsAll)).not.toEqual([])
         const isComplete = covers(first, first + each.commands - 1)
-        expect(noticesWithAhead(group, 'ledger').filter(isComplete)).not.toEqual([])
         expect(group.log().filter((line) => line['database'] === 'counters' && isComplete(line))).not.toEqual([])
         expect(noticesWithAhead(group, 'counters')).toEqual([])
       })
