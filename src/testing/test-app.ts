@@ -64,7 +64,8 @@ export interface TestApp extends App {
   /**
    * Moves the app's clock forward by `ms` milliseconds. The clock stops at each time at which a follow-up, a retry of
    * `perform` or a schedule is due, until that work and everything that it sends without a delay has finished. So
-   * `advance(0)` waits for the follow-ups that are due now. Throws 'option-invalid' or 'stopping'.
+   * `advance(0)` waits for the follow-ups that are due now. The timeout of a running `perform` passes in real time.
+   * Throws 'option-invalid' or 'stopping'.
    */
   advance(ms: number): Promise<void>
   /** Replaces the `perform` of a command in this test app, so that the test calls no outside service. Throws 'app-invalid'. */
