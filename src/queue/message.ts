@@ -55,6 +55,9 @@ export interface PublishOptions {
    * Your open transaction in the database of a PostgreSQL queue. The message is published if and only if that
    * transaction commits. Pass a `pg` client, or the transaction object of Kysely, Drizzle, postgres.js, Prisma,
    * TypeORM, Sequelize or Knex. `publish` rejects with 'option-invalid' if no transaction is open.
+   *
+   * Such a publish takes no lock, so `messagesMax` is approximate. If that limit is 10,000 or lower, each publish
+   * recounts the messages of its transaction, which is slow for thousands of messages.
    */
   readonly transaction?: unknown
 }

@@ -45,6 +45,9 @@ export interface TopicAdmin {
    * Moves dead letters back into their group's queue, in the order in which they were first published. Moves the dead
    * letters in `letters`, or else the first `limit` dead letters (default: 1,000). Returns the number of moved
    * messages.
+   *
+   * If a topic on SQLite or PostgreSQL reuses ids, a call moves only the oldest dead letter of an id, and moves none
+   * while that id is queued.
    */
   redrive(options?: {
     readonly group?: string | undefined
@@ -52,6 +55,7 @@ export interface TopicAdmin {
     readonly limit?: number | undefined
   }): Promise<number>
   drop(options: { readonly group?: string | undefined; readonly letters: readonly string[] }): Promise<number>
+  /** Deletes the group's queued messages. A large purge is not atomic, so call it again after a failure. */
   purge(group?: string): Promise<number>
   /** Stops all consumers of the group from fetching messages, in every process. On RabbitMQ, only the calling process is affected. */
   pause(group?: string): Promise<void>
