@@ -21,7 +21,7 @@ export interface MysqlOptions {
   /**
    * Your own `mysql2/promise` pool. Use the pool only for Headrace, because Headrace changes the settings of its
    * sessions. Headrace never closes the pool. The pool needs at least two connections, and must not reset them on
-   * release.
+   * release. With `multipleStatements: true`, a transaction takes fewer round trips.
    */
   readonly pool?: Pool | undefined
   /**

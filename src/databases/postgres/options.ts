@@ -30,6 +30,9 @@ export interface PostgresOptions {
    * The PostgreSQL schema that contains Headrace's own tables. Default: the schema in which the tables already exist.
    * `headrace migrate` creates new tables in the schema `headrace`. Apps that share a database must each set a
    * different schema.
+   *
+   * If the search path starts with another schema than `public`, such as `shop`, new tables go to `headrace_shop`. If a
+   * role is named `headrace`, they go to `headrace_public`.
    */
   readonly headraceSchema?: string | undefined
   /** The maximum number of connections for transactions. Default: 10. Cannot be combined with `pool`. */
@@ -51,7 +54,10 @@ export interface PostgresOptions {
    * then fails with 'sql-busy'. Default: 1000.
    */
   readonly lockTimeoutMs?: number | undefined
-  /** How long a session may be idle inside a transaction before the server terminates the session, in milliseconds. Default: 60000. */
+  /**
+   * How long a session may be idle inside a transaction before the server terminates the session, in milliseconds.
+   * Default: 60000. An app raises this value to four times the longest `timeoutMs` of its commands, plus one second.
+   */
   readonly idleTimeoutMs?: number | undefined
   /** The isolation level of transactions. Default: 'read committed'. */
   readonly isolation?: 'read committed' | 'repeatable read' | 'serializable' | undefined
