@@ -71,9 +71,9 @@ test('each claim in docs/operate/security.md links to the test or the code that 
   expect(statements.filter((line) => !/\]\(\.\.\/\.\.\/(?:src|test)\//.test(line))).toEqual([])
 })
 
-test("CHANGELOG.md has a heading for each release, and 'Unreleased' until the version in package.json is released", () => {
+test('CHANGELOG.md begins with the version in package.json, and has a heading for each release', () => {
   const headings = [...read('CHANGELOG.md').matchAll(/^## (.+)$/gm)].map(([, heading]) => heading)
-  expect(headings).toEqual([...(packageJson.version === releases.at(-1) ? [] : ['Unreleased']), ...releases.toReversed()])
+  expect(headings).toEqual([...(packageJson.version === releases.at(-1) ? [] : [packageJson.version]), ...releases.toReversed()])
 })
 
 test('all metrics mentioned in the pages on capacity, monitoring and troubleshooting exist', () => {
