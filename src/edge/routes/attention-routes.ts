@@ -3,6 +3,8 @@
  *
  *   GET  /admin/attention?limit=50    one group for each kind, with up to `limit` items; limit=0 only counts
  *   POST /admin/attention             { "kind": "dead-letter", "action": "redrive", "refs": ["…"] }
+ *
+ * On RabbitMQ, a limit above 0 briefly holds the dead messages that it lists.
  */
 import type { FastifyPluginAsync } from 'fastify'
 import { actionsByKind, actOnAttention, listAttention } from '../../link/attention.ts'
