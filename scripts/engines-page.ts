@@ -80,21 +80,6 @@ const flags: Readonly<Record<Flag, readonly [withIt: string, without: string]>> 
   receipts: ['An event is published only once, even after a crash.', 'An event may be published again, with the same id.'],
 }
 
-/** The engines that use the protocol of PostgreSQL or MySQL: whether Headrace was run on each, and what Headrace reports there. */
-const compatibleEngines = [
-  [
-    '[Citus](postgres.md#citus)',
-    'Yes, on 12.1. With distributed tables, a command was applied twice after a crash.',
-    'Reports distributed and reference tables as an error, but starts. Citus without such tables is no problem.',
-  ],
-  ['CockroachDB, YugabyteDB', 'No.', 'Warns that the engine is not supported. If the engine lacks a feature, the error names the engine.'],
-  [
-    'TiDB, Vitess (also as PlanetScale)',
-    'No. They have no XA transactions, which every write needs.',
-    'Refuses the server with `engine-refused`.',
-  ],
-]
-
 const code = (text: string): string => `\`${text}\``
 
 export function enginesPage(table: (header: readonly string[], rows: readonly (readonly string[])[]) => string): string {
@@ -107,7 +92,7 @@ export function enginesPage(table: (header: readonly string[], rows: readonly (r
   ])
   return `# Engines
 
-An engine is the program that a database, lock, cache, queue or log runs on. Import an engine from its entry point, and install its client package alongside Headrace. An app loads only the clients that it uses. The [glossary](../concepts/glossary.md) explains terms such as home, lease and fence.
+An engine is the program that a database, lock, cache, queue or log runs on. Import an engine from its entry point, and install its client package alongside Headrace. For PostgreSQL, run \`npm install pg\` and import \`postgres\` from \`headrace/postgres\`.
 
 ${table(['Engine', 'Entry point', 'Client package', 'Roles and their functions', 'Capabilities'], rows)}
 
@@ -118,11 +103,11 @@ ${table(['Engine', 'Entry point', 'Client package', 'Roles and their functions',
 
 ## Compatible engines
 
-Some engines accept the clients of PostgreSQL or MySQL, but commit transactions differently. \`headrace migrate\`, \`headrace doctor --url\` and every start recognise the following engines.
+Some engines accept the clients of PostgreSQL or MySQL, but commit transactions differently. Headrace detects these engines at startup, unless a proxy or a setting hides their version.
 
-${table(['Engine', 'Tried', 'What Headrace does'], compatibleEngines)}
-
-Headrace recognises Citus by its catalog, and the other engines by the version that they report. A proxy or a setting that replaces the version hides the engine.
+- **[Citus](postgres.md#citus)** is safe only without distributed and reference tables. Otherwise a command can be applied twice after a crash. Headrace reports such tables as an error, but starts.
+- **CockroachDB and YugabyteDB** are untested and unsupported. Headrace warns about them.
+- **TiDB and Vitess (PlanetScale)** are refused, because they have no XA transactions.
 
 ## Capabilities
 

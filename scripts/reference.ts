@@ -1,5 +1,5 @@
 /** Generates documentation pages from the tables that the code itself uses, so that each fact is stated in only one place. */
-import { errorTable } from '../src/std/errors/error-table.ts'
+import { type ErrorCode, errorTable } from '../src/std/errors/error-table.ts'
 import { environmentName, flagName, limitTable } from '../src/app/options.ts'
 import { edgeTable, serverTable } from '../src/edge/options.ts'
 import type { NumberOption } from '../src/std/options/bounds.ts'
@@ -22,25 +22,43 @@ export function pages(): Page[] {
 
 const notice = (source: string): string => `<!-- Written by \`npm run docs\` from ${source}. -->`
 
+/** The headings of the errors page. Each section runs from its code to the next section, in the order of the error table. */
+const errorSections: readonly (readonly [first: ErrorCode, heading: string])[] = [
+  ['body-not-json', 'Requests'],
+  ['overloaded', 'Overload and availability'],
+  ['handler-failed', 'Handlers and queries'],
+  ['sql-failed', 'SQL and data files'],
+  ['tables-missing', 'Database servers and transactions'],
+  ['saga-invalid', 'Sagas'],
+  ['cache-key-invalid', 'Cache'],
+  ['engine-unavailable', 'Engines'],
+  ['lock-key-invalid', 'Locks'],
+  ['message-invalid', 'Queues and logs'],
+  ['balancer-missing', 'Load balancers'],
+  ['node-unreachable', 'The client'],
+  ['option-unknown', 'Startup and administration'],
+]
+
 function errorsPage(): string {
   const rows = Object.entries(errorTable).map(([code, { status, retryable, title, remedy }]) => [
     `\`${code}\``,
-    String(status),
-    retryable ? 'yes' : 'no',
-    title,
-    remedy,
+    retryable ? `${status}, retryable` : String(status),
+    // Markdown would show a bare __proto__ as a bold word without its underscores.
+    `${title}. ${remedy}`.replace('__proto__', '`__proto__`'),
   ])
+  const starts = errorSections.map(([first]) => Object.keys(errorTable).indexOf(first))
+  const sections = errorSections.map(
+    ([, heading], index) => `## ${heading}\n\n${table(['Code', 'Status', 'Description'], rows.slice(starts[index], starts[index + 1]))}`,
+  )
   return `${notice('src/std/errors/error-table.ts')}
 
 # Errors
 
-Every Headrace error has one of the codes in this table. Codes are stable. An error's message gives the specifics and says what to do, but its wording may change. The [glossary](../concepts/glossary.md) explains terms such as home, owner and dead letter.
+Every error has a stable \`code\`, and a message whose wording may change. A *retryable* call may succeed later without any change. Always retry a command with its original id.
 
-- In code, an error is a \`HeadraceError\` with \`code\`, \`message\`, \`status\`, \`retryable\`, \`details\` and, if known, \`retryAfterMs\`.
-- Over HTTP, an error is a problem document (RFC 9457) with the same \`code\` and the HTTP status shown in the table. The \`Retry-After\` header says how long to wait before you retry.
-- *Retryable* means that the same call may succeed later without any change by the caller. Retry a command with its original id.
+In code, an error is a \`HeadraceError\` with \`code\`, \`message\`, \`status\`, \`retryable\`, \`details\` and, if known, \`retryAfterMs\`. Over [HTTP](http.md), it is a problem document. The [glossary](../concepts/glossary.md) explains terms such as home and owner.
 
-${table(['Code', 'Status', 'Retryable', 'What happened', 'What to do'], rows)}
+${sections.join('\n\n')}
 `
 }
 
@@ -49,20 +67,17 @@ function optionsPage(): string {
 
 # Options
 
-Every limit has a default, and bounds that are checked at startup. Its name includes its unit. Headrace uses the first value that it finds, in this order:
+Set a limit in code (\`handlerTimeoutMs: 2000\`), with a flag of \`headrace start\` (\`${flagName('handlerTimeoutMs')} 2000\`), or in the environment (\`${environmentName('handlerTimeoutMs')}=2000\`). Code overrides the flag, and the flag overrides the environment. Give times in milliseconds and sizes in bytes.
 
-1. The option in your code, such as \`batchCommandsMax\`.
-2. The flag of \`headrace start\`, such as \`${flagName('batchCommandsMax')}\`.
-3. The environment variable, such as \`${environmentName('batchCommandsMax')}\`.
-4. The default.
+Check these defaults first:
 
-An unknown option causes an error that suggests the closest known name.
-
-The [glossary](../concepts/glossary.md) explains terms such as home, owner and edge. [Errors](errors.md) lists the error codes, such as \`queue-full\`.
+- \`handlerTimeoutMs\` and \`queryTimeoutMs\` limit how long your code may run.
+- \`outcomeRetentionMs\` sets how long a command can be resent safely.
+- \`inputBytesMax\` and \`resultBytesMax\` limit the size of a command.
 
 ## The app
 
-Pass these options to \`defineApp({ … })\`.
+Pass these options to \`defineApp\`. The [glossary](../concepts/glossary.md) explains terms such as home and edge.
 
 ${optionsOf(limitTable)}
 
@@ -83,6 +98,8 @@ ${optionsOf(edgeTable)}
 These options apply to \`headrace start\` and \`serve\`.
 
 ${optionsOf(serverTable)}
+
+The server also takes \`host\` (\`HEADRACE_HOST\`, default 127.0.0.1) and \`logLevel\` (\`HEADRACE_LOG_LEVEL\`).
 `
 }
 
@@ -90,7 +107,7 @@ function optionsOf(options: Readonly<Record<string, NumberOption>>): string {
   const rows = Object.entries(options).map(([name, { default: defaultValue, min, max, about }]) => [
     `\`${name}\``,
     amount(name, defaultValue),
-    `${amount(name, min)} to ${amount(name, max)}`,
+    max === Number.MAX_SAFE_INTEGER ? `at least ${amount(name, min)}` : `${amount(name, min)} to ${amount(name, max)}`,
     about,
   ])
   return table(['Option', 'Default', 'Bounds', 'Description'], rows)
@@ -101,9 +118,8 @@ function table(header: readonly string[], rows: readonly (readonly string[])[]):
   return [line(header), line(header.map(() => '---')), ...rows.map(line)].join('\n')
 }
 
-/** Formats an integer with the unit that appears in the option's name, such as `Bytes` or `Ms`. */
+/** Formats an integer for an option. A size gets the largest unit that divides it. */
 function amount(name: string, value: number): string {
-  if (value === Number.MAX_SAFE_INTEGER) return '2^53 − 1'
   if (name === 'port') return String(value)
   if (name.includes('Bytes')) {
     for (const [unit, size] of Object.entries({ TiB: 2 ** 40, GiB: 2 ** 30, MiB: 2 ** 20, KiB: 2 ** 10 })) {
@@ -111,5 +127,5 @@ function amount(name: string, value: number): string {
     }
     return `${value} B`
   }
-  return `${value.toLocaleString('en-US')}${/Ms(?:Max|Default)?$/.test(name) ? ' ms' : ''}`
+  return value.toLocaleString('en-US')
 }
