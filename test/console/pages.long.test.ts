@@ -74,7 +74,7 @@ describe.skipIf(missing !== null)(`the console in Chromium${missing === null ? '
     const empty = {
       '': 'All is well',
       commands: 'No commands yet',
-      attention: 'Nothing needs you now',
+      attention: 'Nothing has failed permanently',
       scheduled: 'No follow-ups are waiting',
     }
     for (const [route, text] of Object.entries({ ...empty, 'commands?ref=order.buy/default/x': 'is not stored', x: 'no such page' })) {
@@ -171,9 +171,17 @@ describe.skipIf(missing !== null)(`the console in Chromium${missing === null ? '
       await card(page, title).waitFor({ state: 'detached' })
     }
 
-    await see(page, 'Nothing needs you now')
+    await see(page, 'Nothing has failed permanently')
     await page.getByRole('link', { name: 'Overview' }).click()
     await see(page, 'All is well')
+  })
+
+  test('leads from a key that is still being retried to its waiting command', async () => {
+    const { page, app, restock } = await openShop()
+    app.submit(restock, { sku: 'cap-navy' }, { id: 'restock-1' }).catch(() => {})
+    await see(page, 'After its last attempt, the command becomes a dead letter.')
+    await page.getByRole('link', { name: 'Review blocked keys' }).click()
+    await see(page, 'restock-1')
   })
 
   test('narrows many dead letters to one cause, and drops all of those', async () => {

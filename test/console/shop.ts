@@ -67,6 +67,16 @@ function defineShop(outage: { isOn: boolean }) {
       return accept()
     },
   })
+  const restock = command('stock.restock', {
+    input: z.object({ sku: z.string() }),
+    key: ({ sku }) => sku,
+    tables: { sales },
+    retries: 100,
+    run() {
+      failDuringOutage('The supplier is unknown.')
+      return accept()
+    },
+  })
   const nightly = (name: string) =>
     command(name, { input: z.object({}), key: () => name, internal: true, tables: { sales }, run: () => accept() })
   const [report, sync] = [nightly('sales.report'), nightly('stock.sync')]
@@ -78,7 +88,7 @@ function defineShop(outage: { isOn: boolean }) {
   })
   const app = defineApp({
     name: 'shop',
-    commands: [buy, pay, refund, charge, expire, report, sync],
+    commands: [buy, pay, refund, restock, charge, expire, report, sync],
     queries: [sold],
     schedules: {
       'nightly-report': { cron: '0 3 * * *', command: report, input: {} },
@@ -87,7 +97,7 @@ function defineShop(outage: { isOn: boolean }) {
     retryBaseMs: 20,
     nodeName: 'web-1',
   })
-  return { app, buy, pay, refund, sold, failDuringOutage }
+  return { app, buy, pay, refund, restock, sold, failDuringOutage }
 }
 
 export type Shop = Awaited<ReturnType<typeof startShop>>

@@ -124,6 +124,7 @@ function blockedKeysFinding(group: readonly [BlockedKeyInfo, ...BlockedKeyInfo[]
     keys,
     count: group.length,
     parked,
+    retrying: retryAt !== null,
     ...(cause && { code: cause.code, lastError: cause.message, position: cause.position }),
   }
   const keysFinding = (level: 'error' | 'warn', found: string, remedy: string): Finding =>

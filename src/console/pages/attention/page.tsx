@@ -7,6 +7,7 @@ import { PageHeading } from '../../components/layout.tsx'
 import { Empty, Loaded } from '../../components/states.tsx'
 import { get } from '../../state/api.ts'
 import { type Resource, useResource } from '../../state/resource.ts'
+import { linkTo } from '../../state/route.ts'
 import { Group } from './group.tsx'
 import { kinds } from './kinds.ts'
 
@@ -36,7 +37,9 @@ export function AttentionPage({ totals }: { readonly totals: Resource<{ groups: 
           <>
             {groups.every(isClear) && (
               <div class="card">
-                <Empty icon="check" title="Nothing needs you now" />
+                <Empty icon="check" title="Nothing has failed permanently">
+                  Locked rows, and work that is still being retried, appear on <a href={linkTo('')}>the overview</a>.
+                </Empty>
               </div>
             )}
             {groups.map((group) => !isClear(group) && <Group key={group.kind} group={group} ask={ask} />)}

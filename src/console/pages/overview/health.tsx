@@ -23,6 +23,12 @@ const pagesByCheck = new Map([
   ...['perform', 'perform-paused', 'follow-ups'].map((check) => [check, 'scheduled'] as const),
 ])
 
+function reviewPageOf({ check, level, details }: Finding): string | undefined {
+  if (level === 'ok' || level === 'info') return undefined
+  // A key whose command is still being retried has no dead letter yet.
+  return details?.['retrying'] === true ? 'commands?status=waiting' : pagesByCheck.get(check)
+}
+
 export function Health() {
   const resource = useResource('doctor', 10_000, () => get<Report>('doctor'))
   // An old report must not claim that all is well while the node does not respond.
@@ -63,8 +69,9 @@ function Findings({ findings }: { readonly findings: readonly Finding[] }) {
   if (findings.length === 0) return null
   return (
     <ul class="findings">
-      {findings.map(({ check, level, found, remedy }, index) => {
-        const page = level === 'ok' || level === 'info' ? undefined : pagesByCheck.get(check)
+      {findings.map((finding, index) => {
+        const { check, level, found, remedy } = finding
+        const page = reviewPageOf(finding)
         return (
           <li key={index}>
             <strong class={appearances[level][0]}>{check.replaceAll('-', ' ')}</strong>
