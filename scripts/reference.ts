@@ -1,9 +1,15 @@
 /** Generates documentation pages from the tables that the code itself uses, so that each fact is stated in only one place. */
 import { type ErrorCode, errorTable } from '../src/std/errors/error-table.ts'
 import { environmentName, flagName, limitTable } from '../src/app/options.ts'
+import { limitTable as cacheLimitTable } from '../src/cache/options.ts'
 import { edgeTable, serverTable } from '../src/edge/options.ts'
+import { consumerLimitTable, queueLimitTable, topicLimitTable } from '../src/queue/options.ts'
 import type { NumberOption } from '../src/std/options/bounds.ts'
+import { coordinatorLimitTable } from '../src/transaction/coordinator/options.ts'
+import { orchestratorLimitTable } from '../src/transaction/orchestrator/options.ts'
 import { enginesPage } from './engines-page.ts'
+import { throughputChart } from './pictures/throughput-chart.ts'
+import { writePathDiagram } from './pictures/write-path-diagram.ts'
 
 export interface Page {
   /** The path of the page, relative to the root of the repository. */
@@ -17,6 +23,9 @@ export function pages(): Page[] {
     { file: 'docs/reference/errors.md', text: errorsPage() },
     { file: 'docs/engines/engines.md', text: `${notice('src/entries and the capabilities of the engines')}\n\n${enginesPage(table)}` },
     { file: 'docs/reference/options.md', text: optionsPage() },
+    { file: 'docs/reference/component-options.md', text: componentOptionsPage() },
+    { file: 'docs/images/write-path.svg', text: writePathDiagram() },
+    { file: 'docs/images/throughput.svg', text: throughputChart() },
   ]
 }
 
@@ -100,6 +109,29 @@ These options apply to \`headrace start\` and \`serve\`.
 ${optionsOf(serverTable)}
 
 The server also takes \`host\` (\`HEADRACE_HOST\`, default 127.0.0.1) and \`logLevel\` (\`HEADRACE_LOG_LEVEL\`).
+`
+}
+
+function componentOptionsPage(): string {
+  const tables = {
+    'createCache': cacheLimitTable,
+    'createQueue': queueLimitTable,
+    'queue.declare': topicLimitTable,
+    'consumer.run': consumerLimitTable,
+    'createCoordinator': coordinatorLimitTable,
+    'createOrchestrator': orchestratorLimitTable,
+  }
+  const sections = Object.entries(tables).map(([call, options]) => {
+    const rows = Object.entries<NumberOption>(options).map(([name, option]) => [`\`${name}\``, amount(name, option.default), option.about])
+    return `## \`${call}\`\n\n${table(['Option', 'Default', 'Description'], rows)}`
+  })
+  return `${notice('the options.ts of each component')}
+
+# Options of the components
+
+The defaults suit most programs. To change a limit, pass it to the call that heads its table.
+
+${sections.join('\n\n')}
 `
 }
 

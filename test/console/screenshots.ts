@@ -61,6 +61,7 @@ try {
   await sleep(trafficMs)
   if (folder === undefined) {
     await photograph('overview', 'docs/images/console-overview.png', 'light', 'wide')
+    await photograph('overview', 'docs/images/console-overview-dark.png', 'dark', 'wide')
     await shop.causeProblems()
     await photograph('command', 'docs/images/console-command.png', 'dark', 'wide')
     await photograph('attention', 'docs/images/console-attention.png', 'light', 'wide')

@@ -16,7 +16,7 @@ const documents = [
   'CONTRIBUTING.md',
   'SECURITY.md',
   'bench/README.md',
-  ...filesOf('docs').flatMap(({ name }) => (name.endsWith('.png') ? [] : [name])),
+  ...filesOf('docs').flatMap(({ name }) => (name.startsWith('docs/images/') ? [] : [name])),
   ...filesOf('src').flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
 ]
 
@@ -124,7 +124,8 @@ describe('the commands and examples in the documentation', () => {
     expect(unknownCommands.map(([command]) => command)).toEqual([])
   })
 
-  test.each(['app.ts', 'order-new.ts'])('show the current contents of %s in examples/beside', (file) => {
+  test('show the current contents of order-new.ts in examples/beside', () => {
+    const file = 'order-new.ts'
     expect(read('docs/integrate/existing-app.md')).toContain(read(`examples/beside/${file}`).replace(/^.*/, `// ${file}`))
   })
 

@@ -1,16 +1,7 @@
-import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { checkOrchestratorOptions, orchestratorLimitTable } from './options.ts'
 
 describe('the options of an orchestrator', () => {
-  it('are listed in the documentation, each with its default', () => {
-    const page = readFileSync(new URL('../../../docs/components/saga.md', import.meta.url), 'utf8')
-    const missing = Object.entries(orchestratorLimitTable)
-      .map(([name, { default: value }]) => `| \`${name}\` | ${value.toLocaleString('en-US')} |`)
-      .filter((line) => !page.includes(line))
-    expect(missing).toEqual([])
-  })
-
   it('have defaults within their bounds, and refuse values outside those bounds', () => {
     const baseOptions = { deployment: 'test', runs: [] }
     expect(checkOrchestratorOptions(baseOptions)).toMatchObject({ runsMax: 100, leaseMs: 5_000 })
