@@ -9,7 +9,7 @@ Parameters:
   SecurityGroup: { Type: "AWS::EC2::SecurityGroup::Id" }
   Certificate: { Type: String, Description: ARN of a certificate of ACM }
 Resources:
-  # HTTP: each request goes to the node with the fewest requests in flight.
+  # HTTP: the nodes receive the requests in turn.
   Application:
     Type: AWS::ElasticLoadBalancingV2::LoadBalancer
     Properties:

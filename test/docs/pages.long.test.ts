@@ -42,6 +42,9 @@ const pages: Readonly<Record<string, Readonly<Record<string, ServerKind | 'etcd'
   'docs/components/queue.md': { QUEUE_URL: 'postgres' },
   'docs/engines/rabbitmq.md': { AMQP_URL: 'rabbitmq' },
   'docs/engines/rocketmq.md': {},
+  'docs/engines/postgres.md': {},
+  'docs/engines/mysql.md': {},
+  'docs/engines/redis.md': { REDIS_URL: 'redis' },
 }
 
 const started: (Server | Node)[] = []

@@ -6,8 +6,7 @@ import { fixedCases } from './cases.ts'
 
 const rows = readFileSync(path.join(root, 'docs/concepts/guarantees.md'), 'utf8')
   .split('\n')
-  .filter((line) => line.startsWith('| '))
-  .slice(1)
+  .filter((line) => line.startsWith('| ') && !line.startsWith('| failure |'))
   .map((line) => {
     const cells = line.slice(2).split(' | ')
     return { failure: cells[0] ?? '', tests: [...(cells.at(-1) ?? '').matchAll(/`([^`]+)`/g)].map(([, name = '']) => name) }
