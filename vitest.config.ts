@@ -3,8 +3,8 @@
  * failures. A run without a file or test name filter skips these files.
  *
  * In the test process, `headrace` and the subpaths that package.json exports resolve to src. Child processes that tests
- * start resolve the same names to dist, which is the code that users run. Each process therefore loads only one copy of
- * the package. No test imports dist.
+ * start resolve the same names to dist/bundle, which is the code that users run. Each process therefore loads only one
+ * copy of the package. No test imports dist.
  */
 import { hash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -27,7 +27,7 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
     : [
         {
           find: new RegExp(`^headrace${subpath.slice(1)}$`),
-          replacement: here(target.default.replace('./dist/', './src/').replace(/\.js$/, '.ts')),
+          replacement: here(target.default.replace('./dist/bundle/', './src/').replace(/\.js$/, '.ts')),
         },
       ],
 )

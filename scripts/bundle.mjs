@@ -1,6 +1,7 @@
 /**
- * Bundles the compiled files into `dist/bundle`, which the processes of a node run. Node.js needs about a millisecond
- * to find, read and link a file, and the owner alone consists of 400 files. Dependencies are not bundled.
+ * Bundles the compiled files into `dist/bundle`, which is the code that users run. Node.js needs about a millisecond to
+ * find, read and link a file, and the owner alone consists of 400 files. Dependencies are not bundled, and nothing is
+ * minified.
  *
  *   node scripts/bundle.mjs [FOLDER]    FOLDER is a copy of the package, with package.json and dist
  */
@@ -8,46 +9,78 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { build } from 'rolldown'
 
+/** These files are copied instead of bundled, because they need their own `require` or `__filename`. */
+const copiedFiles = ['connections/sqlite/require-library.cjs', 'home/sqlite/backup/page-check.cjs', 'process/here.cjs']
+const processes = ['process/owner-main', 'process/reader-main', 'process/performer-main']
+
 process.chdir(process.argv[2] ?? '.')
-await bundleOwnerAndReader()
+const dist = path.resolve('dist')
+
+const compiled = (name) => path.join(dist, `${name}.js`)
+const folderOf = (id) => id.slice(dist.length + 1).split(path.sep)[0]
+const isPackage = (id) => !(id.startsWith('.') || path.isAbsolute(id))
+/** Every entry point may load these modules. */
+const isBasic = (id) => !isPackage(id) && (['std', 'connections'].includes(folderOf(id)) || id.endsWith('contract.js'))
+
+await bundlePackage()
 await bundleEdge()
-// `here.cjs` exports its own location, which `process/package-info.ts` uses to find the entry points.
-fs.copyFileSync('dist/process/here.cjs', 'dist/bundle/process/here.cjs')
+for (const file of copiedFiles) fs.cpSync(`dist/${file}`, `dist/bundle/${file}`)
 
 /**
- * Bundles the owner and reader processes. The app also runs in these processes, and must share their modules. So the
- * bundle contains every entry point of the package, at the same relative path as in `dist`. The export condition
- * `headrace-bundle` in package.json selects these entry points.
+ * Bundles the package's entry points, together with every program that loads an app. So an app shares its modules with
+ * the process that loads it. An entry point has the same relative path in `src`, `dist` and `dist/bundle`.
  */
-function bundleOwnerAndReader() {
+function bundlePackage() {
   const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
-  const entries = Object.values(exports).flatMap((target) => target.default ?? [])
-  const files = ['./dist/process/owner-main.js', './dist/process/reader-main.js', './dist/process/performer-main.js', ...entries]
-  // Each chunk contains the listed files and their imports, except for modules that are already in an earlier chunk. Without this
-  // list, there would be about 100 chunks. The client comes first, so that an app's worker thread can load the client without the
-  // rest.
-  const chunks = {
-    client: ['client/index.js'],
-    node: [
-      'index.js',
-      'entries/sqlite.js',
-      'process/child-runtime.js',
-      'process/launch-config.js',
-      'process/reader.js',
-      'observe/process-metrics.js',
-    ],
+  const entries = Object.values(exports).flatMap((target) => target.default?.slice('./dist/bundle/'.length, -'.js'.length) ?? [])
+  const input = Object.fromEntries([...entries, ...processes].map((name) => [name, compiled(name)]))
+  let chunks
+  const name = (id, graph) => {
+    chunks ??= assignChunks(entries, graph)
+    return chunks.get(id)
   }
-  const groups = Object.entries(chunks).map(([name, roots]) => ({
-    name,
-    test: (id) => roots.some((root) => id === path.resolve('dist', root)),
-  }))
-  const input = Object.fromEntries(files.map((file) => [file.slice('./dist/'.length, -'.js'.length), file]))
-  return bundle(input, 'dist/bundle', { codeSplitting: { groups } })
+  return bundle({ ...input, program: compiled('cli/program') }, 'dist/bundle', {
+    codeSplitting: { groups: [{ name, debugName: 'assignChunks', includeDependenciesRecursively: false }] },
+  })
 }
 
 /**
- * Bundles the edge process. The edge loads no app, so this bundle shares nothing with the bundle of the owner and the
- * reader. The only subcommand in this bundle is `start`.
+ * Returns the name of the chunk for each module that an entry point or a process imports statically. By itself, the
+ * bundler would split these modules further for every `import()`, and a node would load hundreds of chunks.
+ *
+ * Modules share a chunk if the same entry points load them, and if they need the same packages. So an entry point loads
+ * no other part of Headrace, and no import loads a package that it does not need, such as an optional peer.
+ */
+function assignChunks(entries, graph) {
+  const imports = new Map()
+  const loadedBy = (...roots) => {
+    const loaded = new Set(roots)
+    for (const id of loaded) {
+      if (!imports.has(id)) imports.set(id, graph.getModuleInfo(id)?.importedIds.filter((each) => !each.startsWith('node:')) ?? [])
+      for (const imported of imports.get(id)) loaded.add(imported)
+    }
+    return loaded
+  }
+  const users = [...entries.map((name) => loadedBy(compiled(name))), loadedBy(...processes.map(compiled))]
+  const inClient = loadedBy(compiled('client/index'))
+  const inNode = loadedBy(...['index', 'entries/sqlite', ...processes].map(compiled))
+  const roots = [...entries, ...processes].map(compiled)
+  const groups = new Map()
+  for (const id of [...imports.keys()].filter((each) => !isPackage(each) && !roots.includes(each))) {
+    const needed = [...loadedBy(id)]
+    let key = `${users.map((loaded) => loaded.has(id))} ${needed.filter(isPackage).sort()}`
+    // Browsers load the client, so its chunks contain nothing else.
+    if (inClient.has(id)) key = `client ${folderOf(id)}`
+    // Each entry point uses another selection of the basic modules, which would make dozens of tiny chunks.
+    else if (inNode.has(id) && needed.every(isBasic)) key = 'basic'
+    groups.set(key, [...(groups.get(key) ?? []), id])
+  }
+  return new Map([...groups.values()].flatMap((ids, index) => ids.map((id) => [id, `${folderOf(ids[ids.length >> 1])}-${index}`])))
+}
+
+/**
+ * Bundles the edge process. The edge loads no app, so it can have a bundle of its own, without the code that it never
+ * calls. The only subcommand in this bundle is `start`.
  */
 function bundleEdge() {
   const input = { 'main': './dist/cli/program.js', 'edge-main': './dist/cli/start/edge-main.js' }
@@ -57,9 +90,11 @@ function bundleEdge() {
 function bundle(input, dir, output, isLeftOut = (_id) => false) {
   return build({
     input,
-    platform: 'node',
-    preserveEntrySignatures: 'strict',
-    external: (id) => id.endsWith('/here.cjs') || !(id.startsWith('.') || path.isAbsolute(id)) || isLeftOut(id),
+    // With 'node', the bundler's own helper functions would import `node:module`, also in a browser.
+    platform: 'neutral',
+    // The bundler refuses 'strict' together with assigned chunks. A test checks that no entry point gains an export.
+    preserveEntrySignatures: output.codeSplitting === undefined ? 'strict' : 'allow-extension',
+    external: (id) => isPackage(id) || copiedFiles.some((file) => id.endsWith(`/${path.basename(file)}`)) || isLeftOut(id),
     makeAbsoluteExternalsRelative: true,
     output: {
       dir,

@@ -14,6 +14,7 @@ import { fileURLToPath } from 'node:url'
 
 const compiler = 'node_modules/typescript-7/bin/tsc'
 const bundler = 'scripts/bundle.mjs'
+const typeCopier = 'scripts/copy-types.mjs'
 const consoleBuilder = 'scripts/build-console.mjs'
 const consoleFiles = 'dist/console/files.json'
 
@@ -45,16 +46,18 @@ function build() {
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
   // The compiler does not copy JavaScript files to `dist`.
   const sources = fs.readdirSync('src', { recursive: true, encoding: 'utf8' })
-  for (const file of sources.filter((each) => each.endsWith('.cjs') && !each.includes('test-support')))
-    if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
-  if (changedAt('dist/.tsbuildinfo') > changedAt('dist/commonjs/package.json')) copyTypesForCommonJs()
+  const scripts = sources.filter((file) => file.endsWith('.cjs') && !file.includes('test-support'))
+  for (const file of scripts) if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   // The console also imports some files of other folders, whose changes the compiler records.
   const consoleSources = sources.filter((file) => file.startsWith('console')).map((file) => `src/${file}`)
   if (Math.max(...[...consoleSources, 'dist/.tsbuildinfo', consoleBuilder].map(changedAt)) > changedAt(consoleFiles))
     run(process.execPath, consoleBuilder)
-  // The bundler writes `here.cjs` last, so the time of that file is the time of the last complete bundle.
-  if (Math.max(...['dist/.tsbuildinfo', 'package.json', bundler, consoleFiles].map(changedAt)) > changedAt('dist/bundle/process/here.cjs'))
+  const inputs = ['dist/.tsbuildinfo', 'package.json', typeCopier, bundler, consoleFiles, ...scripts.map((file) => `src/${file}`)]
+  // The bundler writes `here.cjs` last, so the time of that file is the time of the last complete build.
+  if (Math.max(...inputs.map(changedAt)) > changedAt('dist/bundle/process/here.cjs')) {
+    run(process.execPath, typeCopier)
     run(process.execPath, bundler)
+  }
 }
 
 /**
@@ -68,7 +71,7 @@ function buildElsewhere() {
     process.chdir(root)
     fs.rmSync(folder, { recursive: true, force: true })
   })
-  for (const name of ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', bundler, consoleBuilder])
+  for (const name of ['package.json', 'package-lock.json', 'tsconfig.json', 'tsconfig.build.json', 'src', 'scripts'])
     fs.cpSync(name, path.join(folder, name), { recursive: true })
   process.chdir(folder)
   build()
@@ -84,17 +87,4 @@ function run(program, ...args) {
   const { status, error } = spawnSync(program, args, { stdio: ['ignore', 2, 2], shell: program === 'npm' && process.platform === 'win32' })
   if (error !== undefined) console.error(error.message)
   if (status !== 0) process.exit(1)
-}
-
-/**
- * Copies the type declarations into a second folder, whose package.json declares CommonJS. TypeScript uses the nearest
- * package.json to decide whether a declaration file is an ES module. With `module: node16`, TypeScript forbids a
- * CommonJS project to import an ES module, although Node.js allows the import.
- */
-function copyTypesForCommonJs() {
-  fs.rmSync('dist/commonjs', { recursive: true, force: true })
-  for (const file of fs.readdirSync('dist', { recursive: true, encoding: 'utf8' })) {
-    if (file.endsWith('.d.ts')) fs.cpSync(path.join('dist', file), path.join('dist/commonjs', file))
-  }
-  fs.writeFileSync('dist/commonjs/package.json', '{ "type": "commonjs" }\n')
 }

@@ -1,8 +1,8 @@
 #!/usr/bin/env node
 /**
- * The entry point of the command line. `headrace start` runs a bundle of program.ts, which loads faster
- * (`scripts/bundle.mjs`). Other commands may load an app into this process. They use the unbundled files, so that they
- * share modules with the app.
+ * The entry point of the command line. It runs one of two bundles of program.ts (`scripts/bundle.mjs`). `headrace start`
+ * has a small bundle of its own. Other commands may load an app into this process, so they share their bundle with the
+ * package's entry points.
  */
 const isStart = process.argv.slice(2).find((word) => word !== '--json') === 'start'
-await (isStart ? import(new URL('../bundle/cli/main.js', import.meta.url).href) : import('./program.ts'))
+await import(new URL(isStart ? '../bundle/cli/main.js' : '../bundle/program.js', import.meta.url).href)

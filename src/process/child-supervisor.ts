@@ -281,10 +281,8 @@ export class ChildSupervisor<ChildConfig> {
 
 /**
  * Starts an owner, a reader or a performer. The child always runs the bundle (`scripts/bundle.mjs`), even if this
- * file runs from source. The export condition makes Node.js resolve the app's imports of `headrace` to the same bundle.
+ * file runs from source. The app's imports of `headrace` resolve to the same bundle.
  */
 export function forkBundled(name: 'owner-main' | 'reader-main' | 'performer-main'): ChildProcess {
-  // Pass the `--conditions` flag as the first argument of `fork`, where the module path normally goes. Setting `execArgv` instead
-  // would pass on an inherited `--eval` flag, which `fork` removes only from its default `execArgv`.
-  return fork('--conditions=headrace-bundle', [join(packageRoot(), 'dist/bundle/process', `${name}.js`)])
+  return fork(join(packageRoot(), 'dist/bundle/process', `${name}.js`))
 }

@@ -24,7 +24,7 @@ export function packageRoot(): string {
 
 /** Returns the main file of the command line. It is used to start the command line again in another process. */
 export function mainFile(): string {
-  return join(codeFolder(), `cli/main${codeExtension()}`)
+  return join(packageRoot(), 'dist/cli/main.js')
 }
 
 /**
@@ -36,8 +36,8 @@ export function entryFiles(): Record<string, string> {
   const files: Record<string, string> = {}
   for (const [subpath, target] of Object.entries(packageDocument.exports)) {
     const file = typeof target === 'string' ? target : target.default
-    if (!file.startsWith('./dist/')) continue
-    files[packageDocument.name + subpath.slice(1)] = join(code, file.slice('./dist/'.length).replace(/\.js$/, extension))
+    if (!file.startsWith('./dist/bundle/')) continue
+    files[packageDocument.name + subpath.slice(1)] = join(code, file.slice('./dist/bundle/'.length).replace(/\.js$/, extension))
   }
   return files
 }

@@ -172,7 +172,10 @@ test.skipIf(missing !== null)(
   </script>`
     const pageUrl = await listen(({ url = '' }, response) => {
       if (!/^[\w/-]+\.js$/.test(url)) response.writeHead(200, { 'content-type': 'text/html' }).end(html)
-      else response.writeHead(200, { 'content-type': 'text/javascript' }).end(readFileSync(new URL(`../../dist${url}`, import.meta.url)))
+      else
+        response
+          .writeHead(200, { 'content-type': 'text/javascript' })
+          .end(readFileSync(new URL(`../../dist/bundle${url}`, import.meta.url)))
     })
     const browser = await startBrowser()
     afterTest(() => browser.close())

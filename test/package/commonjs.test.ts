@@ -6,8 +6,9 @@ import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { expect, test } from 'vitest'
 import { packageJson, root } from '../structure/tree.ts'
+import { modulesIn } from './bundled-modules.ts'
 
-const relativeImport = /\b(?:from |import\(?\s*)['"](\.[^'"]+)['"]/g
+const relativeImport = /\b(?:from |import\(?\s*)"(\.[^"]+)"/g
 
 test('no file that an entry point imports, statically or dynamically, uses import.meta', () => {
   const read = (file: string): string => readFileSync(path.join(root, file), 'utf8')
@@ -16,6 +17,7 @@ test('no file that an entry point imports, statically or dynamically, uses impor
   )
   for (const file of loaded)
     for (const [, imported = ''] of read(file).matchAll(relativeImport)) loaded.add(path.posix.join(path.posix.dirname(file), imported))
-  expect([...loaded]).toEqual(expect.arrayContaining(['dist/process/package-info.js', 'dist/home/postgres/start.js']))
+  const modules = [...loaded].flatMap((file) => modulesIn(path.join(root, file)))
+  expect(modules).toEqual(expect.arrayContaining(['process/package-info.js', 'home/postgres/start.js']))
   expect([...loaded].filter((file) => /(?<!`)\bimport\.meta\b/.test(read(file)))).toEqual([])
 })

@@ -7,8 +7,10 @@ import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { expect, test } from 'vitest'
-import { root } from '../structure/tree.ts'
+import { packageJson, root } from '../structure/tree.ts'
+import { modulesIn } from './bundled-modules.ts'
 
+const bundle = pathToFileURL(path.join(root, 'dist/bundle/')).href
 const parts = ['lock', 'cache', 'queue', 'transaction', 'databases'] as const
 
 /**
@@ -58,22 +60,30 @@ test('the table of allowed imports has a row for every entry point except the ma
 })
 
 test.each(Object.entries(mayLoad))('headrace/%s loads only its allowed parts and packages', (entry, may) => {
-  const dist = pathToFileURL(path.join(root, 'dist/')).href
   const loaded = loadedBy(`headrace/${entry}`)
-  expect(loaded.some((url) => url.startsWith(dist))).toBe(true)
-  const others = loaded.flatMap((url) => {
-    const part = parts.find((each) => [`${dist}${each}/`, `${dist}deprecated/${each}/`].some((folder) => url.startsWith(folder)))
-    if (part !== undefined) return may.parts.includes(part) || url.endsWith('contract.js') ? [] : [url.slice(dist.length)]
-    const name = /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(url)?.[1]
-    return name === undefined || may.packages.includes(name) ? [] : [name]
-  })
-  expect([...new Set(others)]).toEqual([])
+  const modules = loaded.filter((url) => url.startsWith(bundle)).flatMap((url) => modulesIn(new URL(url)))
+  expect(modules).not.toEqual([])
+  const otherFolders = parts.filter((part) => !may.parts.includes(part)).flatMap((part) => [`${part}/`, `deprecated/${part}/`])
+  expect(modules.filter((file) => otherFolders.some((folder) => file.startsWith(folder)) && !file.endsWith('contract.js'))).toEqual([])
+  const packages = new Set(loaded.flatMap((url) => /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(url)?.[1] ?? []))
+  expect([...packages].filter((name) => !may.packages.includes(name))).toEqual([])
+})
+
+test('each bundled entry point exports the same names as its compiled file', () => {
+  const files = Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [target.default]))
+  const program = `
+    import { deepStrictEqual } from 'node:assert'
+    const namesOf = async (file) => Object.keys(await import(file))
+    for (const file of ${JSON.stringify(files)}) deepStrictEqual(await namesOf(file), await namesOf(file.replace('bundle/', '')))`
+  const result = spawnSync(process.execPath, ['--input-type=module', '--eval', program], { cwd: root, encoding: 'utf8', timeout: 120_000 })
+  expect(result.status, result.stderr).toBe(0)
 })
 
 test('headrace/client loads nothing from Node.js, so that it also works in browsers', () => {
-  const dist = pathToFileURL(path.join(root, 'dist/')).href
-  const others = loadedBy('headrace/client').filter((url) => !url.startsWith(`${dist}client/`))
-  expect(others.map((url) => url.slice(dist.length)).sort()).toEqual([
+  const loaded = loadedBy('headrace/client')
+  expect(loaded.filter((url) => !url.startsWith(bundle))).toEqual([])
+  const modules = loaded.flatMap((url) => modulesIn(new URL(url)))
+  expect(modules.filter((file) => !file.startsWith('client/')).sort()).toEqual([
     'std/async/backoff.js',
     'std/async/heartbeat-age.js',
     'std/async/io-timeout.js',

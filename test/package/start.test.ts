@@ -10,6 +10,7 @@ import { expect, test } from 'vitest'
 import { headrace, social, startNode } from '../cli/headrace.ts'
 import { root } from '../structure/tree.ts'
 import { temporaryFolder } from '../support/apps.ts'
+import { modulesIn } from './bundled-modules.ts'
 
 const dist = pathToFileURL(join(root, 'dist/')).href
 
@@ -53,7 +54,7 @@ test.each([
   const reader = loadedWith('bundle/process/reader-main.js', lists)
   for (const { files, packages } of [owner, reader]) {
     expect(files.filter((file) => !file.startsWith('bundle/'))).toEqual([])
-    expect(files.length).toBeLessThan(20)
+    expect(files.length).toBeLessThan(40)
     for (const name of ['fastify', 'pino', 'commander', 'undici', 'pg']) expect(packages).not.toContain(name)
   }
 })
@@ -68,17 +69,6 @@ test('--help loads no package except the command-line parser', async () => {
 // against the timeout of a user's test.
 test('importing the package loads the owner', () => {
   const lists = temporaryFolder()
-  execFileSync(process.execPath, [join(root, 'dist/index.js')], { env: { ...process.env, ...listingIn(lists) } })
-  expect(loadedWith('index.js', lists).files).toContain('owner/owner.js')
-})
-
-test('each entry point lists its headrace-bundle export condition directly before its default condition', () => {
-  const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
-    exports: Record<string, string | { default: string }>
-  }
-  for (const target of Object.values(exports).filter((each) => typeof each !== 'string'))
-    expect(Object.entries(target).slice(-2)).toEqual([
-      ['headrace-bundle', target.default.replace('./dist/', './dist/bundle/')],
-      ['default', target.default],
-    ])
+  execFileSync(process.execPath, [join(root, 'dist/bundle/index.js')], { env: { ...process.env, ...listingIn(lists) } })
+  expect(loadedWith('bundle/index.js', lists).files.flatMap((file) => modulesIn(new URL(file, dist)))).toContain('owner/owner.js')
 })

@@ -37,7 +37,7 @@ const found = publicTypes({ got: [...engines, ...internal, ...tables], passed: [
 test('every optional input member accepts undefined: add `| undefined`, and use `Optional` instead of `Partial`', () => {
   expect([...found.followed]).toEqual(expect.arrayContaining(['SubmitOptions', 'AcquireOptions', 'EmittedEvent', 'PostgresOptions']))
   // The only exception is `prefix`. It must match the `prefix` option of Fastify's `register`, which does not accept undefined.
-  const ofFastify = 'dist/edge/plugin.d.ts HeadraceOptions: readonly prefix?: string;'
+  const ofFastify = 'dist/types/edge/plugin.d.cts HeadraceOptions: readonly prefix?: string;'
   expect([...found.exact.values()]).toEqual([ofFastify])
 })
 
@@ -65,7 +65,7 @@ test('a project that emits declarations can export the result of every function,
   const project = mkdtempSync(path.join(tmpdir(), 'headrace-types-'))
   onTestFinished(() => rmSync(project, { recursive: true }))
   const installed = path.join(project, 'node_modules/headrace')
-  cpSync(path.join(root, 'dist'), path.join(installed, 'dist'), { recursive: true, filter: (file) => !file.endsWith('.js') })
+  cpSync(path.join(root, 'dist/types'), path.join(installed, 'dist/types'), { recursive: true })
   cpSync(path.join(root, 'package.json'), path.join(installed, 'package.json'))
   // Link the dependencies inside the installed package, so that the project cannot import them directly. pnpm uses the same layout.
   symlinkSync(path.join(root, 'node_modules'), path.join(installed, 'node_modules'))

@@ -2,7 +2,7 @@
  * The simulated app, which increments counters like test/cluster/app.mjs. Its `step` table has no primary key, so that
  * a command that is applied twice shows up as a duplicate row.
  */
-import { accept, type AnyCommand, type App, command, defineApp, query, type ReadDatabase, type Schedule, table } from 'headrace'
+import { accept, type AnyCommand, type App, command, defineApp, query, type ReadDatabase, type Schedule, table } from '../../dist/index.js'
 import { z } from 'zod'
 import { partitionOfValue } from '../../dist/app/routing.js'
 import { databasesOf, type Layout, shardServersOf } from './databases.ts'

@@ -3,8 +3,8 @@
  * read, and one to the rows that record each increment. If home is on the server 'home', the app runs on several nodes.
  * If home is a SQLite file, the app has one node.
  */
-import { postgres } from 'headrace/postgres'
-import { sqlite } from 'headrace/sqlite'
+import { postgres } from '../../dist/entries/postgres.js'
+import { sqlite } from '../../dist/entries/sqlite.js'
 
 type DatabaseLocation = 'home' | 'other' | 'third' | 'file'
 

@@ -7,7 +7,7 @@
  */
 import { connect } from 'node:net'
 import Fastify, { type FastifyInstance } from 'fastify'
-import type { App } from 'headrace'
+import type { App } from '../../dist/index.js'
 import { headrace } from '../../dist/edge/index.js'
 import type { RunningApp } from '../../dist/cluster/open-app.js'
 import { EdgeLink } from '../../dist/partitions/edge-link.js'

@@ -21,14 +21,14 @@ describe('a package entry point', () => {
   const entries = Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [target.default]))
 
   test('has a source file', () => {
-    const missing = entries.filter((entry) => !existsSync(path.join(root, entry.replace('./dist/', 'src/').replace(/\.js$/, '.ts'))))
+    const missing = entries.filter((entry) => !existsSync(path.join(root, entry.replace('./dist/bundle/', 'src/').replace(/\.js$/, '.ts'))))
     expect(missing).toEqual([])
   })
 
   test('exists for every index.ts', () => {
     const indexes = sources()
       .filter(({ name }) => path.basename(name) === 'index.ts')
-      .map(({ name }) => `./${name.replace('src/', 'dist/').replace(/\.ts$/, '.js')}`)
+      .map(({ name }) => `./${name.replace('src/', 'dist/bundle/').replace(/\.ts$/, '.js')}`)
     expect(indexes.filter((each) => !entries.includes(each))).toEqual([])
   })
 })

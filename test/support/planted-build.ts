@@ -29,7 +29,7 @@ export function plantedBuild(folder: string, edits: readonly Edit[], dist = join
   const copy = join(folder, 'dist')
   cpSync(dist, copy, {
     recursive: true,
-    filter: (path) => path !== join(dist, 'bundle') && !path.endsWith('.map') && !path.endsWith('.d.ts'),
+    filter: (path) => path !== join(dist, 'bundle') && path !== join(dist, 'types') && !path.endsWith('.d.ts'),
   })
   cpSync(join(root, 'package.json'), join(folder, 'package.json'))
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'))

@@ -295,7 +295,7 @@ for (const { engine, title, isMissing } of ormEngines) {
       it('has the types of the generated client and its extensions', { timeout: 60_000 }, () => {
         const project = mkdtempSync(join(folder, 'types-'))
         onTestFinished(() => rmSync(project, { recursive: true }))
-        const paths = { 'headrace': [join(root, 'dist/index.d.ts')], 'headrace/*': [join(root, 'dist/entries/*.d.ts')] }
+        const paths = { 'headrace': [join(root, 'dist/types/index.d.ts')], 'headrace/*': [join(root, 'dist/types/entries/*.d.ts')] }
         const compilerOptions = {
           strict: true,
           module: 'nodenext',

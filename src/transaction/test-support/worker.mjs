@@ -2,11 +2,11 @@
  * The child process of the transaction crash tests. Depending on its first argument, it either makes transfers or runs
  * recovery. It uses the compiled build, and is killed at the crash point that `HEADRACE_CRASH_POINT` names.
  */
-import { etcdDecisions } from '../../../dist/entries/etcd.js'
-import { mysql } from '../../../dist/entries/mysql.js'
-import { postgres } from '../../../dist/entries/postgres.js'
-import { sqlite } from '../../../dist/entries/sqlite.js'
-import { createCoordinator } from '../../../dist/transaction/index.js'
+import { etcdDecisions } from 'headrace/etcd'
+import { mysql } from 'headrace/mysql'
+import { postgres } from 'headrace/postgres'
+import { sqlite } from 'headrace/sqlite'
+import { createCoordinator } from 'headrace/transaction'
 
 const { mode, databases, home, transfers = 0, from = 0, limits = {}, faulty, etcdUrl } = JSON.parse(process.argv[2])
 const engines = { postgres, mysql, sqlite }

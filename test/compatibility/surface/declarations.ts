@@ -7,13 +7,13 @@
  *
  * The text is valid TypeScript, so one compiler can read both the text and the current types.
  */
-import { readFileSync } from 'node:fs'
+import { readFileSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import ts from 'typescript'
 
 export const entryPrefix = 'released:'
 
-type Target = string | { readonly default?: string }
+type Target = string | { readonly types?: { readonly default?: string }; readonly default?: string }
 
 /** Returns the `.d.ts` file of each entry point, keyed by the name that users import. */
 export function entriesOf(folder: string): Map<string, string> {
@@ -23,7 +23,9 @@ export function entriesOf(folder: string): Map<string, string> {
   }
   return new Map(
     Object.entries(exports).flatMap(([path, target]) =>
-      typeof target === 'string' ? [] : [[name + path.slice(1), join(folder, String(target.default).replace(/\.js$/, '.d.ts'))]],
+      typeof target === 'string'
+        ? []
+        : [[name + path.slice(1), join(folder, target.types?.default ?? String(target.default).replace(/\.js$/, '.d.ts'))]],
     ),
   )
 }
@@ -45,6 +47,8 @@ export function programOf(folder: string, virtualFile: { readonly name: string; 
   const read = host.getSourceFile
   host.jsDocParsingMode = ts.JSDocParsingMode.ParseNone
   host.getCurrentDirectory = () => folder
+  // The types of other packages are compared by identity, and this package has two equal copies, one for each module format.
+  host.realpath = (name) => realpathSync(name).replace(/(@standard-schema\/.*)\.d\.cts$/, '$1.d.ts')
   host.getSourceFile = (name, version) => {
     if (name === virtualFile?.name) return ts.createSourceFile(name, virtualFile.text, version)
     if (!name.includes('/node_modules/')) return read(name, version)

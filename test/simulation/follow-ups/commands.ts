@@ -1,5 +1,5 @@
 /** The commands that carry out tasks (see `tasks.ts`), and a schedule. */
-import { accept, command, followUp, reject, table } from 'headrace'
+import { accept, command, followUp, reject, table } from '../../../dist/index.js'
 import { z } from 'zod'
 import { type AppExtension, failFirstAttempts } from '../app.ts'
 import type { Task } from './tasks.ts'

@@ -1,7 +1,7 @@
 /** A simulated service with its own database. It detects duplicate calls with the barrier of `headrace/transaction`. */
-import type { Database } from 'headrace'
-import { postgres } from 'headrace/postgres'
-import { branchCall, type CallReply, receiveCall, StepRefused } from 'headrace/transaction'
+import type { Database } from '../../../dist/index.js'
+import { postgres } from '../../../dist/entries/postgres.js'
+import { branchCall, type CallReply, receiveCall, StepRefused } from '../../../dist/transaction/index.js'
 import { Program } from '../programs.ts'
 import type { Process, World } from '../world.ts'
 import type { Call, Service } from './calls.ts'

@@ -2,7 +2,7 @@
  * Requests through `headrace/client`, which selects nodes, waits and retries by itself. The client's results are
  * checked against the same rules as plain HTTP responses.
  */
-import { ClientError, createClient, type Fetch } from 'headrace/client'
+import { ClientError, createClient, type Fetch } from '../../../dist/client/index.js'
 import type { Random } from '../../../dist/std/random.js'
 import { keys } from '../app.ts'
 import { fetchFrom, port } from '../net/fetch.ts'

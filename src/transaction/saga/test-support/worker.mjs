@@ -8,8 +8,8 @@
  */
 import { DatabaseSync } from '@photostructure/sqlite'
 import { z } from 'zod'
-import { createOrchestrator, defineSaga, defineTcc, defineThreePhase, StepRefused } from '../../../../dist/transaction/index.js'
-import { sqliteSagaLog } from '../../../../dist/entries/sqlite.js'
+import { createOrchestrator, defineSaga, defineTcc, defineThreePhase, StepRefused } from 'headrace/transaction'
+import { sqliteSagaLog } from 'headrace/sqlite'
 
 const { mode, file, world, ids = [], kind = 'saga', node } = JSON.parse(process.argv[2])
 const report = (line) => process.stdout.write(`${JSON.stringify(line)}\n`)
