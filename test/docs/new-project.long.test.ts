@@ -61,6 +61,10 @@ test.skipIf(missing !== null)(
   installMsMax,
 )
 
+test('neither creating a project nor adding a package to it prints a warning', async () => {
+  expect(place.installOutput + (await place.shell('npm install pg', siblingPath('shop')))).not.toMatch(/npm warn/i)
+})
+
 test('the packed tarball excludes data files and .env files that were left in the example folders', async () => {
   const files = await place.shell('tar -tf headrace-*.tgz', siblingPath('shop'))
   expect(files).toContain('examples/wallet/app.ts')

@@ -70,7 +70,7 @@ export function createProject(terminal: Terminal, { database, install }: Project
   const relativePath = relative('.', folder)
   const steps = [
     ...(relativePath === '' ? [] : [[`cd ${/^[\w./][\w./-]*$/.test(relativePath) ? relativePath : shellWord(folder)}`]]),
-    ...(install ? [] : [['npm install']]),
+    ...(install ? [] : [['npm install --ignore-scripts']]),
     ['npm test'],
     ...(database === 'postgres' ? [[`export DATABASE_URL=postgres://user:password@localhost/${name}`]] : []),
     ['npm run dev'],
@@ -121,6 +121,8 @@ function buildPackageJson(name: string, database: ProjectFlags['database'], ownP
       ...pickVersions(ownPackage.dependencies, 'zod'),
     },
     devDependencies: pickVersions(ownPackage.devDependencies, '@types/node', 'typescript'),
+    // The SQLite package includes its binaries. npm warns about its install script until the project allows or denies the script.
+    allowScripts: { '@photostructure/sqlite': false },
   }
 }
 
