@@ -10,7 +10,7 @@ const main = new URL('../dist/cli/main.js', import.meta.url)
 if (!existsSync(main)) {
   console.error(`error: Headrace is not built: its script "prepare" did not run.
 In a clone: npm run build. In a project: install it again and allow that script,
-or install a file made by npm pack. README.md, "Install", has the commands.`)
+or install a file made by npm pack. docs/start/install.md has the commands.`)
   process.exit(3)
 }
 await import(main.href)

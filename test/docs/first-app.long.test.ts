@@ -2,14 +2,14 @@
  * Tests the first steps of a new user: packs and installs the package, and follows the README exactly. Then repeats the
  * steps in JavaScript and on PostgreSQL, and tests the plugin with an old version of Fastify.
  */
-import { readFileSync, symlinkSync } from 'node:fs'
+import { existsSync, readFileSync, symlinkSync } from 'node:fs'
 import path from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase } from '../support/shared-servers.ts'
-import { app, checkTypes, fromPack, InstalledApp, installMsMax, readme } from './installed-app.ts'
+import { app, checkTypes, denyScript, fromPack, InstalledApp, installMsMax, readme } from './installed-app.ts'
 import { programsOf } from './page.ts'
 
 const missing = serverMissing('postgres')
@@ -21,16 +21,18 @@ beforeAll(async () => {
 afterAll(() => installed.drop())
 
 describe('the first app of the README', () => {
-  test('installs without a warning about the version of Node', () => {
+  test('installs without a warning, and without a list of the packed files', () => {
     expect(installed.installOutput).toMatch(/added \d+ packages/)
-    expect(installed.installOutput).not.toContain('EBADENGINE')
+    expect(installed.installOutput).not.toMatch(/npm warn|Tarball Contents/i)
   })
 
-  test('returns the documented responses in TypeScript and JavaScript, and the demo and each component also run', () =>
+  test('returns the documented responses in TypeScript and JavaScript, and the console, the demo and each component also run', () =>
     installed.expectAllToRun())
 
   test('compiles without errors under nodenext, bundler, and CommonJS with node16', async () => {
-    expect(await installed.shell(checkTypes)).toContain('tsconfig.json')
+    const output = await installed.shell(denyScript + checkTypes)
+    expect(output).toContain('tsconfig.json')
+    expect(output).not.toMatch(/npm warn/i)
     expect(await installed.tsc('--noEmit', '--module', 'esnext', '--moduleResolution', 'bundler')).toBe('')
     installed.write('app.cts', app)
     expect(await installed.tsc('--ignoreConfig', '--noEmit', '--strict', '--skipLibCheck', '--module', 'node16', 'app.cts')).toBe('')
@@ -51,12 +53,10 @@ describe('the first app of the README', () => {
     expect(output).not.toContain('No overload')
   })
 
-  test('is installed with all documents that the README links to', () => {
-    const links = [...readme.matchAll(/\]\(([^)#:]+)/g)].map((match) =>
-      path.join(installed.folder, 'node_modules/headrace', match[1] as string),
-    )
-    expect(links.length).toBeGreaterThan(10)
-    for (const link of links) expect(() => readFileSync(link)).not.toThrow()
+  test('is installed with all pages, pictures and examples that the README links to', () => {
+    const links = readme.match(/(?<=\]\(|=")(?:docs|examples)\/[^)#"]*/g) ?? []
+    expect(links).not.toEqual([])
+    expect(links.filter((link) => !existsSync(path.join(installed.folder, 'node_modules/headrace', link)))).toEqual([])
   })
 
   test.skipIf(missing !== null)(

@@ -3,10 +3,12 @@ import { expect, test } from 'vitest'
 import { fromGit, InstalledApp, installMsMax } from './installed-app.ts'
 
 test(
-  'the package installed from git as the README describes runs the first app, the demo and each component',
+  'the package installed from git as documented runs the first app, the console, the demo and each component',
   async ({ onTestFinished }) => {
     const installed = await InstalledApp.open(`npm init -y\nnpm pkg set type=module\nexport npm_config_allow_git=root\n${fromGit}`)
     onTestFinished(() => installed.drop())
+    // The install page announces the warning about install scripts.
+    expect(installed.installOutput).not.toMatch(/^npm warn (?!install-scripts)/im)
     await installed.expectAllToRun()
 
     // The clone was never built, so it behaves like an installation whose package manager skipped the build script.

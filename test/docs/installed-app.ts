@@ -1,5 +1,5 @@
 /**
- * Sets up a temporary project by running the README's commands exactly as printed. The project is created next to a
+ * Sets up a temporary project by running the documented commands exactly as printed. The project is created next to a
  * clone of the working tree.
  */
 import { execFile } from 'node:child_process'
@@ -13,14 +13,18 @@ import { root } from '../structure/tree.ts'
 import { programsOf } from './page.ts'
 
 export const readme = readFileSync(path.join(root, 'README.md'), 'utf8')
-const sectionOf = (heading: string): string => readme.split(/^## /m).find((text) => text.startsWith(heading)) ?? ''
-const commandsOf = (heading: string): string[] => [...sectionOf(heading).matchAll(/^```sh\n(.*?)^```/gms)].map(([, text = '']) => text)
+const installPage = readFileSync(path.join(root, 'docs/start/install.md'), 'utf8')
+const sectionOf = (page: string, heading: string): string => page.split(/^## /m).find((text) => text.startsWith(heading)) ?? ''
+const commandsOf = (section: string): string[] => [...section.matchAll(/^```sh\n(.*?)^```/gms)].map(([, text = '']) => text)
 
-export const [fromGit = ''] = commandsOf('Install')
-export const [fromPack = '', start = '', requests = '', checkTypes = ''] = commandsOf('Your first app')
+const firstApp = sectionOf(readme, 'Your first app')
+export const [fromPack = '', start = '', requests = ''] = commandsOf(firstApp)
+export const [denyScript = ''] = commandsOf(sectionOf(installPage, 'Install scripts'))
+export const [checkTypes = ''] = commandsOf(sectionOf(installPage, 'Check the types'))
+export const [fromGit = ''] = commandsOf(sectionOf(installPage, 'From a git URL'))
 const printed = requests.split('\n').flatMap((line) => (line.startsWith('# ') ? [line.slice(2)] : []))
 
-export const app = programsOf(sectionOf('Your first app')).find(({ file }) => file === 'app.ts')?.text ?? ''
+export const app = programsOf(firstApp).find(({ file }) => file === 'app.ts')?.text ?? ''
 
 /** The timeout of a test that installs packages, in milliseconds. */
 export const installMsMax = 900_000
@@ -65,7 +69,9 @@ export class InstalledApp {
    */
   async shell(commands: string, cwd = this.folder): Promise<string> {
     // Remove the environment variables in which `npm test` describes this repository to its scripts.
-    const own = Object.keys(process.env).filter((name) => /^npm_(?:package|lifecycle|command|config_local_prefix)/.test(name))
+    const own = Object.keys(process.env).filter((name) =>
+      /^npm_(?:package|lifecycle|command|config_local_prefix|config_loglevel)/.test(name),
+    )
     const env = { ...installingEnvironment(), ...Object.fromEntries(own.map((name) => [name, undefined])), PWD: cwd }
     const { stdout } = await promisify(execFile)('sh', ['-ec', `exec 2>&1\n${commands}`], { cwd, env }).catch(
       (error: { stdout: string }) => {
@@ -83,7 +89,7 @@ export class InstalledApp {
     return this.shell(`'${path.join(root, 'node_modules/typescript-7/bin/tsc')}' ${args.join(' ')} || true`)
   }
 
-  /** Starts the app in `file`, sends the README's requests, and expects the responses that the README shows. */
+  /** Starts the app in `file`, sends the README's requests, and expects the responses that the README shows, and a console. */
   async expectResponses(file: string): Promise<void> {
     expect(start).toBe('npx headrace start app.ts\n')
     expect(printed).toHaveLength(2)
@@ -96,10 +102,26 @@ export class InstalledApp {
       const { url } = JSON.parse(await server.line(/^\{"event":"ready"/)) as { url: string }
       const output = await this.shell(requests.replaceAll('localhost:8080', url).replaceAll('curl ', 'curl -sS -w "\\n" '))
       expect(output.trimEnd().split('\n')).toEqual(printed)
+      await this.#expectConsole(url)
     } finally {
       server.child.kill()
       await server.ended
     }
+  }
+
+  /** Follows the link of `headrace console` as a browser does: loads the page and its script, signs in, and calls an admin route. */
+  async #expectConsole(url: string): Promise<void> {
+    const link = new URL(await this.shell(`node_modules/.bin/headrace console --print --url ${url}`))
+    const textOf = async (file: string, credential = '', method = 'GET'): Promise<string> => {
+      const response = await fetch(new URL(file, link), { method, headers: { 'headrace-console': credential } })
+      expect(response.status, file).toBe(200)
+      return response.text()
+    }
+    expect(await textOf('.')).toContain('console.js')
+    expect(await textOf('console.js')).toContain('headrace-console')
+    const ticket = new URLSearchParams(link.hash.slice(1)).get('ticket') ?? ''
+    const { session } = JSON.parse(await textOf('api/session', ticket, 'POST')) as { session: string }
+    expect(JSON.parse(await textOf('api/status', session))).toMatchObject({ pid: expect.any(Number) as number })
   }
 
   /**

@@ -131,9 +131,8 @@ describe('the commands and examples in the documentation', () => {
 
   // The tests in test/docs run the commands of the README, so identical commands on the install page are tested too.
   test('install Headrace in the same way as the README', () => {
-    const blocks = read('docs/start/install.md').match(/^```sh\n.*?^```/gms) ?? []
-    expect(blocks).toHaveLength(2)
-    for (const block of blocks) expect(read('README.md')).toContain(block)
+    const [command] = /^npm pack .*\n/m.exec(read('docs/start/install.md')) ?? ['a command with npm pack']
+    expect(read('README.md')).toContain(command)
   })
 
   test('pass only files to the Fastify plugin that its page shows', () => {
