@@ -68,7 +68,7 @@ async function runBetweenOthers(engine: EngineName, call: (database: Database) =
   }
 }
 
-describe('a large statement', { timeout: timeoutMs }, () => {
+describe('a large statement', () => {
   const accepted: [EngineName, number][] = [
     ['sqlite', 32_766],
     ['postgres', 33_000],

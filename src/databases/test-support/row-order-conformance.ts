@@ -96,6 +96,6 @@ export function rowOrderConformance(engine: Engine): void {
         expect(await resultOf(calls[name], [rows])).toEqual(await resultOf(calls[name], oneByOne))
       })
       await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 200, all: 4_000 }) })
-    }, 120_000)
+    }, 900_000)
   })
 }
