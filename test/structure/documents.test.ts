@@ -51,6 +51,11 @@ test('docs/README.md lists every page exactly once', () => {
   expect(listed.toSorted()).toEqual(documents.filter((name) => name.startsWith('docs/') && name !== 'docs/README.md').toSorted())
 })
 
+test('README.md has at most 900 words outside code', () => {
+  const prose = read('README.md').replace(/^```.*?^```/gms, '')
+  expect(prose.trim().split(/\s+/).length).toBeLessThanOrEqual(900)
+})
+
 describe('ARCHITECTURE.md', () => {
   test('has at most 3,000 words', () => {
     expect(read('ARCHITECTURE.md').split(/\s+/).length).toBeLessThanOrEqual(3_000)
