@@ -24,19 +24,21 @@ export function Filters({ filter, names }: { readonly filter: Filter; readonly n
       <TextFilter label="Id" hint="The idempotency key" value={filter.id} onChange={changeId} />
       <TextFilter label="Key" hint="Any key" value={filter.key} onChange={change('key')} />
       <TextFilter label="Tenant" hint="Any tenant" value={filter.tenant} onChange={change('tenant')} />
-      <ListFilter label="Command" options={names} value={filter.command} onChange={change('command')} />
-      <ListFilter label="Status" options={Object.keys(statusTones)} value={filter.status} onChange={change('status')} />
+      <ListFilter label="Command" hint="Any command" options={names} value={filter.command} onChange={change('command')} />
+      <ListFilter label="Status" hint="Any outcome" options={Object.keys(statusTones)} value={filter.status} onChange={change('status')} />
     </search>
   )
 }
 
 interface FilterProps {
   readonly label: string
+  /** Shown while the filter is empty. */
+  readonly hint: string
   readonly value: string | undefined
   onChange(value: string): void
 }
 
-function TextFilter({ label, hint, value = '', onChange }: FilterProps & { readonly hint: string }) {
+function TextFilter({ label, hint, value = '', onChange }: FilterProps) {
   /** The text that has been typed, but not searched for yet. */
   const [draft, setDraft] = useState<string | null>(null)
   const latest = useRef(onChange)
@@ -67,12 +69,12 @@ function TextFilter({ label, hint, value = '', onChange }: FilterProps & { reado
   )
 }
 
-function ListFilter({ label, options, value = '', onChange }: FilterProps & { readonly options: readonly string[] }) {
+function ListFilter({ label, hint, options, value = '', onChange }: FilterProps & { readonly options: readonly string[] }) {
   return (
     <label class="field">
       <span>{label}</span>
       <select value={value} onChange={(event) => onChange(event.currentTarget.value)}>
-        <option value="">Any {label.toLowerCase()}</option>
+        <option value="">{hint}</option>
         {options.map((option) => (
           <option key={option} value={option}>
             {option}
