@@ -31,6 +31,8 @@ function compactStyleSheet(name) {
     .replace(/\s*\n\s*/g, ' ')
     .replace(/ ?([{};]) ?/g, '$1')
     .replaceAll(': ', ':')
+    .replaceAll(';}', '}')
+    .replaceAll(', ', ',')
 }
 
 /** Both libraries have the MIT license, which asks for their copyright lines and for its text. */
