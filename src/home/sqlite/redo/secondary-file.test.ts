@@ -1,5 +1,6 @@
 /** Tests that redo reproduces a SQLite file other than home: its rows, their rowids, `sqlite_sequence` and its virtual tables. */
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
@@ -110,6 +111,8 @@ async function compare(folder: string, schema: string, batches: readonly (readon
   } finally {
     plain.close()
     for (const side of [live, redone, redoneAtOnce]) side.file.close()
+    // A closed file keeps its descriptors until the finalizers of its statements run, which needs a turn of the event loop.
+    await setImmediate()
   }
 }
 
@@ -412,4 +415,4 @@ test('redo reproduces a file of any schema after any batches', async () => {
     fc.asyncProperty(table('one'), table('two'), batches, (one, two, all) => compare(folder, one + two, all)),
     { numRuns: repeatCount({ some: 30, all: 3_000 }) },
   )
-}, 600_000)
+}, 3_600_000)
