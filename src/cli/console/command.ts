@@ -38,7 +38,7 @@ export function addConsole(program: Command): void {
         if (!isOpened) terminal.print('Add --print to get a link that signs you in.')
         return isOpened ? exitCodes.ok : exitCodes.failed
       }
-      terminal.print(terminal.style('dim', 'This link also signs you in, during the next 10 minutes:'))
+      terminal.print(terminal.style('dim', 'This link signs you in during the next 10 minutes:'))
       terminal.print(terminal.style('cyan', link))
       return exitCodes.ok
     }),

@@ -166,7 +166,8 @@ export class ResponseStatistics {
         p90: this.percentile(90),
         p99: this.percentile(99),
         p999: this.percentile(99.9),
-        max: empty ? Number.NaN : this.#histogram.maxValue / 1000,
+        // The histogram rounds percentiles up, so the exact maximum could be lower than they are.
+        max: this.percentile(100),
         mean: empty ? Number.NaN : this.#histogram.mean / 1000,
       },
       histogram: first === -1 ? [] : bars.slice(first, last + 1),
