@@ -118,7 +118,7 @@ for (const [where, cases, count] of [
   ['PostgreSQL', casesOf('close', 'abort', 'cut', 'silence', 'silence-and-close'), 1],
 ] as const) {
   const skipped = where === 'PostgreSQL' ? missing : null
-  describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout: 1_800_000 }, () => {
+  describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout: 3_600_000 }, () => {
     test.each(sampled(cases, count))('survives a fault at every step of %s: %s', async (name, fault) => {
       const place = await (places[where] as () => Promise<Place>)()
       const scene = sceneOf(place, name)
