@@ -172,7 +172,7 @@ describe.skipIf(missing !== null)(`the console in Chromium${missing === null ? '
     }
 
     await see(page, 'Nothing has failed permanently')
-    await page.getByRole('link', { name: 'Overview' }).click()
+    await page.getByRole('link', { name: 'the overview' }).click()
     await see(page, 'All is well')
   })
 
