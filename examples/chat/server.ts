@@ -18,7 +18,7 @@ const server = await serve(app, {
     // The page has no bundler, so the browser loads the modules of headrace/client as they are in the package.
     const modules = new URL('..', import.meta.resolve('headrace/client'))
     fastify.get<{ Params: { '*': string } }>('/headrace/*', async ({ params: { '*': path } }, reply) => {
-      const code = /^(client|std)(\/[\w-]+)+\.js$/.test(path) ? await readFile(new URL(path, modules)).catch(() => null) : null
+      const code = /^(client|chunks)\/[\w-]+\.js$/.test(path) ? await readFile(new URL(path, modules)).catch(() => null) : null
       return code === null ? reply.code(404).send() : reply.type('text/javascript').send(code)
     })
   },
