@@ -1,4 +1,5 @@
 /** The faults that hit the owner of an app with two databases at a moment of its two-phase commit. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { preparedIn } from '../crash/servers.ts'
 import { partsOf } from '../process/processes.ts'
 import { poll } from '../support/concurrent.ts'
@@ -84,8 +85,10 @@ export async function loseDecisionResponse(group: Group): Promise<void> {
   })
   await poll(() => group.ownerInHome()).not.toBe(member.name)
   member.home.heal()
-  // The old owner forwards this command only after it has given up its own batch.
+  // The old owner forwards this command only after it has learned that it was replaced.
   await group.callers.add('counter-0', { through: [member] })
+  // A wrong rollback needs time to reach the ledger before the new owner commits the branch.
+  await sleep(2_000)
   for (const other of group.members) other.ledger.heal()
   await untilResolved(group, gid)
   await group.callers.visit('both-0')
