@@ -9,7 +9,10 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { build } from 'rolldown'
 
-/** These files are copied instead of bundled, because they need their own `require` or `__filename`. */
+/**
+ * These files are copied instead of bundled, because they need their own `require` or `__filename`. `here.cjs` must stay
+ * last, because `setup.mjs` takes that file as the mark of a complete build.
+ */
 const copiedFiles = ['connections/sqlite/require-library.cjs', 'home/sqlite/backup/page-check.cjs', 'process/here.cjs']
 const processes = ['process/owner-main', 'process/reader-main', 'process/performer-main']
 
@@ -61,20 +64,21 @@ function assignChunks(entries, graph) {
     }
     return loaded
   }
-  const users = [...entries.map((name) => loadedBy(compiled(name))), loadedBy(...processes.map(compiled))]
+  const modulesPerEntry = [...entries.map((name) => loadedBy(compiled(name))), loadedBy(...processes.map(compiled))]
   const inClient = loadedBy(compiled('client/index'))
   const inNode = loadedBy(...['index', 'entries/sqlite', ...processes].map(compiled))
   const roots = [...entries, ...processes].map(compiled)
   const groups = new Map()
   for (const id of [...imports.keys()].filter((each) => !isPackage(each) && !roots.includes(each))) {
     const needed = [...loadedBy(id)]
-    let key = `${users.map((loaded) => loaded.has(id))} ${needed.filter(isPackage).sort()}`
+    let key = `${modulesPerEntry.map((loaded) => loaded.has(id))} ${needed.filter(isPackage).sort()}`
     // Browsers load the client, so its chunks contain nothing else.
     if (inClient.has(id)) key = `client ${folderOf(id)}`
     // Each entry point uses another selection of the basic modules, which would make dozens of tiny chunks.
     else if (inNode.has(id) && needed.every(isBasic)) key = 'basic'
     groups.set(key, [...(groups.get(key) ?? []), id])
   }
+  // The folder of a chunk's middle module serves as a hint in stack traces. The index makes the name unique.
   return new Map([...groups.values()].flatMap((ids, index) => ids.map((id) => [id, `${folderOf(ids[ids.length >> 1])}-${index}`])))
 }
 

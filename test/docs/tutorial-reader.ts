@@ -15,7 +15,7 @@ import { expect } from 'vitest'
 const finished = 'The commands have finished with status'
 /** Matches the line that a server of the tutorial prints when it is ready. */
 const serving = /Ctrl-C stops it|^The services listen on|^Open http/m
-const patience = { timeout: 300_000, interval: 100 }
+const pollOptions = { timeout: 300_000, interval: 100 }
 
 export class TutorialReader {
   readonly #project: string
@@ -98,7 +98,7 @@ class Shell {
   async type(commands: string): Promise<void> {
     this.output = ''
     this.#child.stdin.write(`status=0; { ${commands}} </dev/null; echo "${finished} $((status + $?))"\n`)
-    await expect.poll(() => this.output, patience).toMatch(new RegExp(`${finished} \\d|${serving.source}`, 'm'))
+    await expect.poll(() => this.output, pollOptions).toMatch(new RegExp(`${finished} \\d|${serving.source}`, 'm'))
     if (this.output.includes(finished)) expect(this.output, commands).toContain(`${finished} 0`)
   }
 
@@ -106,7 +106,7 @@ class Shell {
   async untilRestarted(): Promise<void> {
     if (this.output.includes(finished)) return
     this.output = ''
-    await expect.poll(() => this.output, patience).toContain('is ready again')
+    await expect.poll(() => this.output, pollOptions).toContain('is ready again')
   }
 
   async expectLines(lines: string): Promise<void> {
@@ -118,7 +118,7 @@ class Shell {
 
   async interrupt(): Promise<void> {
     process.kill(-Number(this.#child.pid), 'SIGINT')
-    await expect.poll(() => this.output, patience).toContain(finished)
+    await expect.poll(() => this.output, pollOptions).toContain(finished)
   }
 
   async close(): Promise<void> {
