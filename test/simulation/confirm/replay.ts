@@ -22,6 +22,8 @@ interface QueryResult {
 
 /** The SQLSTATE codes of errors that end a wait and depend on timing: lock timeout, cancellation and deadlock. */
 const interruptCodes: ReadonlySet<string> = new Set(['55P03', '57014', '40P01'])
+/** The SQLSTATE code for a prepared transaction that another session is committing or rolling back. */
+const busyCode = '55000'
 const skippedStatements =
   /^set (local )?(lock_timeout|statement_timeout|idle_in_transaction_session_timeout) =|^select current_setting\('server_version|to_regclass|has_schema_privilege|pg_blocking_pids|\.headrace_meta|^select (pg_postmaster_start_time|nspname)|^select count\(\*\)::int as number, min\(gid\)/
 /** Matches the catalog query that reads the definition of a table declared with `table()`. */
@@ -29,6 +31,7 @@ const describesTable = /^select json_build_object\(\n {2}'identity'/
 const controlStatements = /^(begin|commit|rollback|savepoint|release|set|prepare transaction)\b/
 const endStatements = /^(commit|prepare transaction|rollback prepared)\b/
 const queueStatements = /headrace_queue_/
+const endedGid = (text: string): string | undefined => /^(?:commit|rollback) prepared '(.*)'$/.exec(text)?.[1]
 const isSentLate = (text: string): boolean => endStatements.test(text) || queueStatements.test(text)
 /** Columns that contain times. Their values are not compared, because they are slightly later for a session that had to wait. */
 const timeColumns: ReadonlySet<string> = new Set(['silent_ms', 'prepared', 'server'])
@@ -149,6 +152,7 @@ export class Replay {
     session.query = session.uncommittedResult = null
     const code = event.kind === 'refused' ? event.code : null
     const { text } = query
+    if (code === busyCode && this.#isBeingEnded(query)) return
     if (code !== null && interruptCodes.has(code)) await this.#admin.query('select pg_cancel_backend($1)', [session.pid])
     const timeout = new Promise<QueryResult>((resolve) => setTimeout(resolve, resultMsMax, { rows: [], code: 'no answer' }).unref())
     const result = await Promise.race([isSentLate(text) ? session.send({ ...query, atMs: event.atMs }) : session.result, timeout])
@@ -172,6 +176,15 @@ export class Replay {
       session.state = 'idle'
       await this.#settle()
     }
+  }
+
+  /**
+   * Returns true if another session has begun to end the same prepared transaction. The real server cannot refuse the
+   * query as busy, because it receives the other session's statement only later.
+   */
+  #isBeingEnded({ text }: QueryEvent): boolean {
+    const gid = endedGid(text)
+    return gid !== undefined && [...this.#sessions.values()].some(({ query }) => query !== null && endedGid(query.text) === gid)
   }
 
   async #endTransaction(session: ReplaySession, statement: 'commit' | 'rollback'): Promise<void> {
