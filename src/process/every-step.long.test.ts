@@ -5,7 +5,7 @@
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { temporaryFolder } from '../../test/support/apps.ts'
-import { sampled } from '../../test/support/sample.ts'
+import { sampled, timeoutOfMinutes } from '../../test/support/sample.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { postgres } from '../entries/postgres.ts'
@@ -112,13 +112,15 @@ const casesOf = (...faults: Fault[]) =>
   names.flatMap((name) => faults.flatMap((fault) => (name === 'start' && fault === 'abort' ? [] : [[name, fault] as const])))
 const missing = serverMissing('postgres')
 
+const timeout = timeoutOfMinutes({ some: 30, all: 60 })
+
 for (const [where, cases, count] of [
   ['SQLite', casesOf('close', 'abort'), 2],
   ['SQLite behind a queue', casesOf('close'), 1],
   ['PostgreSQL', casesOf('close', 'abort', 'cut', 'silence', 'silence-and-close'), 1],
 ] as const) {
   const skipped = where === 'PostgreSQL' ? missing : null
-  describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout: 3_600_000 }, () => {
+  describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout }, () => {
     test.each(sampled(cases, count))('survives a fault at every step of %s: %s', async (name, fault) => {
       const place = await (places[where] as () => Promise<Place>)()
       const scene = sceneOf(place, name)

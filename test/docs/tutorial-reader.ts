@@ -122,6 +122,8 @@ class Shell {
   }
 
   async close(): Promise<void> {
+    // The shell's output stays open for as long as any of its programs is running.
+    if (this.#child.stdout.closed) return
     process.kill(-Number(this.#child.pid), 'SIGKILL')
     await once(this.#child, 'close')
   }

@@ -23,6 +23,11 @@ export function sampledRarely<T>(cases: readonly T[]): readonly T[] {
   return sampled(cases, (testSeed + cases.length) % 3 === 0 ? 1 : 0)
 }
 
+/** Returns the timeout of a test that takes much longer with HEADRACE_CASES=all, in milliseconds. */
+export function timeoutOfMinutes(minutes: { readonly some: number; readonly all: number }): number {
+  return repeatCount(minutes) * 60_000
+}
+
 /** Returns how often a test repeats something: `some` times, or `all` times with HEADRACE_CASES=all. */
 export function repeatCount({ some, all }: { readonly some: number; readonly all: number }): number {
   return casesSetting === 'all' ? all : some

@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { repeatCount } from '../../../../test/support/sample.ts'
+import { repeatCount, timeoutOfMinutes } from '../../../../test/support/sample.ts'
 import { runSqliteSteps } from '../../../connections/sqlite/migration-steps.ts'
 import { AppFile } from '../file.ts'
 import { newFolder } from '../test-support/homes.ts'
@@ -408,11 +408,11 @@ const command = fc.record({
   isRejected: pick(false, false, false, true),
 })
 
-test('redo reproduces a file of any schema after any batches', async () => {
+test('redo reproduces a file of any schema after any batches', { timeout: timeoutOfMinutes({ some: 10, all: 60 }) }, async () => {
   const folder = newFolder()
   const batches = fc.array(fc.array(command, { minLength: 1, maxLength: 12, size: 'max' }), { minLength: 1, maxLength: 4 })
   await fc.assert(
     fc.asyncProperty(table('one'), table('two'), batches, (one, two, all) => compare(folder, one + two, all)),
     { numRuns: repeatCount({ some: 30, all: 3_000 }) },
   )
-}, 3_600_000)
+})
