@@ -54,7 +54,7 @@ describe('the first app of the README', () => {
   })
 
   test('is installed with all pages, pictures and examples that the README links to', () => {
-    const links = readme.match(/(?<=\]\(|=")[\w./-]+\.(?:md|svg|png)/g) ?? []
+    const links = readme.match(/(?<=\]\(|(?:href|src|srcset)=")(?!https?:)[^)#"]+/g) ?? []
     expect(links).not.toEqual([])
     expect(links.filter((link) => !existsSync(path.join(installed.folder, 'node_modules/headrace', link)))).toEqual([])
   })

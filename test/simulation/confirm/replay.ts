@@ -31,6 +31,7 @@ const describesTable = /^select json_build_object\(\n {2}'identity'/
 const controlStatements = /^(begin|commit|rollback|savepoint|release|set|prepare transaction)\b/
 const endStatements = /^(commit|prepare transaction|rollback prepared)\b/
 const queueStatements = /headrace_queue_/
+/** Returns the id of the prepared transaction that a statement commits or rolls back, or undefined for any other statement. */
 const endedGid = (text: string): string | undefined => /^(?:commit|rollback) prepared '(.*)'$/.exec(text)?.[1]
 const isSentLate = (text: string): boolean => endStatements.test(text) || queueStatements.test(text)
 /** Columns that contain times. Their values are not compared, because they are slightly later for a session that had to wait. */
