@@ -29,7 +29,8 @@ const faults = {
   },
 }
 
-let isSending = false
+/** A follow-up is validated when it is sent, and again when it is due. These names still await their first validation. */
+const sending = new Set()
 
 const job = { input: z.object({ name: z.string(), fault: z.string().optional() }), key: ({ name }) => name, tables: steps }
 
@@ -37,7 +38,7 @@ const noting = (name) =>
   command(name, {
     ...job,
     internal: true,
-    input: job.input.refine(({ name }) => name !== process.env.FATAL_INPUT || isSending || process.exit(7)),
+    input: job.input.refine(({ name }) => name !== process.env.FATAL_INPUT || sending.delete(name) || process.exit(7)),
     run(context) {
       faults[context.input.fault]?.()
       recordStep(context, name, context.input.name)
@@ -79,9 +80,7 @@ const send = command('job.send', {
   tables: steps,
   run(context) {
     for (const { name } of context.input) recordStep(context, 'sent', `sent ${name}`)
-    // The follow-ups are validated before the next turn of the event loop.
-    isSending = true
-    setImmediate(() => (isSending = false))
+    for (const { name } of context.input) sending.add(name)
     const commandOf = (name) => internal.find((each) => each.name === name)
     return accept(null, { send: context.input.map(({ command, afterMs, ...input }) => followUp(commandOf(command), input, { afterMs })) })
   },
