@@ -37,6 +37,11 @@ export interface QueueHarness extends ConsumerHarness {
    * all dead letters are counted under the shared partition.
    */
   readonly isOpaque?: boolean | undefined
+  /**
+   * True if a lease chooses only among the messages that a broker has delivered to it since its first `take`. `counts`
+   * must then report `oldestPublishedAt` for exactly the partitions that have such a message.
+   */
+  readonly prefetches?: boolean | undefined
 }
 
 const partitions = 4
@@ -106,7 +111,7 @@ export function queueConformance(runner: QueueRunner, name: string, harness: Que
 /** Registers the tests that call the queue engine directly, without a producer or a consumer. */
 export function engineConformance(runner: QueueRunner, name: string, harness: QueueHarness): void {
   const { describe } = runner
-  const { capabilities, isOpaque = false } = harness
+  const { capabilities, isOpaque = false, prefetches = false } = harness
 
   const deadOf = async (topic: QueueTopic, partition: number): Promise<number | undefined> =>
     (await topic.counts('g')).find((each) => each.partition === (isOpaque ? sharedPartition : partition))?.dead
@@ -518,11 +523,16 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         const headers = { [priorityHeader]: priority }
         return numberedMessages(count, { key: '', body: priority, headers, partition: partitionOfMessage('', { partitions }, headers) })
       }
-      await topic.append([...of('low', 2), ...of('normal', 6), ...of('high', 30)])
       const own = await lease({ partition: sharedPartition })
+      // A busy broker delivers late. So start the deliveries, and wait for each priority during the 16 turns that are counted.
+      if (prefetches) await own.take({ ...takeNow, messagesMax: 1 })
+      const hasEachPriority = async (): Promise<boolean> =>
+        (await topic.counts('g')).filter(({ oldestPublishedAt }) => oldestPublishedAt !== null).length === 3
+      await topic.append([...of('low', 2), ...of('normal', 6), ...of('high', 30)])
       const order: string[] = []
       // Take one message at a time, as a consumer with slow handlers does, and acknowledge each message immediately.
       for (const enough = { ...takeAll, messagesMax: 1 }; order.length < 38; ) {
+        if (prefetches && order.length < 16) await eventually(hasEachPriority)
         const [next] = await own.take(enough)
         assert.ok(next !== undefined, `only ${order.length} came`)
         order.push(next.body)
@@ -535,7 +545,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         ['low', 1],
       ] as const)
         assert.equal(order.slice(0, 16).filter((each) => each === priority).length, share, order.join(' '))
-      assert.ok((await topic.counts('g')).every(({ depth }) => depth === 0))
+      await eventually(async () => (await topic.counts('g')).every(({ depth }) => depth === 0))
     })
 
     it('preserves the priority of a message that is delayed, fails, or is redriven', async ({ topic, lease }) => {

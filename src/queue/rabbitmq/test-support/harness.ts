@@ -13,6 +13,7 @@ export function rabbitmqHarness(url: () => string): QueueHarness & { close(): Pr
   return {
     capabilities: rabbitmqQueueCapabilities,
     isOpaque: true,
+    prefetches: true,
     async open() {
       const { port } = new URL(url())
       const proxy = await TcpProxy.to(Number(port))
