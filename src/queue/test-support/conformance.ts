@@ -545,7 +545,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
         ['low', 1],
       ] as const)
         assert.equal(order.slice(0, 16).filter((each) => each === priority).length, share, order.join(' '))
-      await eventually(async () => (await topic.counts('g')).every(({ depth }) => depth === 0))
+      assert.ok((await topic.counts('g')).every(({ depth }) => depth === 0))
     })
 
     it('preserves the priority of a message that is delayed, fails, or is redriven', async ({ topic, lease }) => {
