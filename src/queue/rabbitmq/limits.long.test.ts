@@ -5,7 +5,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../dev-servers/test-support/servers.ts'
 import { type QueueTopic, sharedPartition } from '../contract.ts'
-import { createInbox, createQueue, Unprocessable } from '../index.ts'
+import { type Consumption, createInbox, createQueue, Unprocessable } from '../index.ts'
 import { interceptedUrl } from '../test-support/protocol-proxy.ts'
 import {
   closeClients,
@@ -271,6 +271,15 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       ),
     )
 
+    /**
+     * Pauses a new consumer, and waits until it has all partitions. A consumer returns no overdue messages while it
+     * requests partitions. On a busy broker that takes seconds, which is most of the short timeout of these tests.
+     */
+    async function pauseUntilAssigned(run: Consumption): Promise<void> {
+      run.pause()
+      await expect.poll(() => run.stats().partitions.length).toBe(partitions + 1)
+    }
+
     it('handles each message of a key once, however long it waits or runs, while other keys continue', async () => {
       const { queue, name } = await opened('none', { consumerTimeoutMs })
       const shares = [0.4, 1.2, 0, 0]
@@ -299,6 +308,8 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       const handle = ({ attempt }: { attempt: number }) => pause(attempts.push(attempt) && consumerTimeoutMs * 0.4)
       // With this prefetch, some messages wait in the consumer's buffer and others in the lease's buffer.
       const run = await queue.consumer.run(name, handle, { group, concurrency: 1, prefetch: 3, shareEveryMs: 100 })
+      await pauseUntilAssigned(run)
+      run.resume()
       await expect.poll(() => run.stats().handled).toBe(4)
       expect([attempts, run.stats().lost]).toEqual([[1, 1, 1, 1], 0])
     })
@@ -307,17 +318,19 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       const { queue, name } = await opened('none', { consumerTimeoutMs })
       for (const number of upTo(4)) await queue.producer.publish(name, number)
       const attempts: string[] = []
+      const run = await queue.consumer.run<number>(
+        name,
+        async ({ value, attempt }) => {
+          attempts.push(`${value}:${attempt}`)
+          if (value === 3 && attempt === 1) throw new Error('once')
+          if (value < 3) await pause(consumerTimeoutMs * 0.4)
+        },
+        { group, concurrency: 1, prefetch: 4, shareEveryMs: 100, retryMaxMs: 100 },
+      )
+      await pauseUntilAssigned(run)
       await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
       try {
-        const run = await queue.consumer.run<number>(
-          name,
-          async ({ value, attempt }) => {
-            attempts.push(`${value}:${attempt}`)
-            if (value === 3 && attempt === 1) throw new Error('once')
-            if (value < 3) await pause(consumerTimeoutMs * 0.4)
-          },
-          { group, concurrency: 1, prefetch: 4, shareEveryMs: 100, retryMaxMs: 100 },
-        )
+        run.resume()
         await expect.poll(() => run.stats().handled).toBe(4)
         expect([attempts.sort(), run.stats().lost]).toEqual([['0:1', '1:1', '2:1', '3:1', '3:2'], 0])
       } finally {
