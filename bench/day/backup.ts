@@ -46,8 +46,12 @@ const settleMs = 10_000
 const spanMs = 5_000
 
 const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
-/** A module for `--import` that makes a Node.js process print its peak memory usage in KiB, as the last line on standard error. */
-const memoryReporter = `data:text/javascript,process.on('exit', () => console.error(process.resourceUsage().maxRSS))`
+/**
+ * A module for `--import` that makes a Node.js process print its status, which includes its peak memory usage, on
+ * standard error. `maxRSS` would be wrong, because a process inherits that value from the process that starts it.
+ */
+const memoryReporter = `data:text/javascript,import { readFileSync } from 'node:fs';
+process.on('exit', () => console.error(readFileSync('/proc/self/status', 'utf8')))`
 const run = promisify(execFile)
 
 /** Copies the database file `home` to the path `to`, which must not exist yet. Returns any measurements other than the duration. */
@@ -55,7 +59,7 @@ type Copy = (home: string, to: string, signal: AbortSignal) => Promise<Readonly<
 
 const byBackup: Copy = async (home, to, signal) => {
   const { stderr } = await run(process.execPath, ['--import', memoryReporter, main, 'backup', to, '--data', home], { signal })
-  return { memoryMiB: Number(stderr.trimEnd().split('\n').at(-1)) / 1024 }
+  return { memoryMiB: Number([...stderr.matchAll(/^VmHWM:\s+(\d+)/gm)].at(-1)?.[1]) / 1024 }
 }
 
 const byCp: Copy = async (home, to, signal) => {
