@@ -1,6 +1,6 @@
 /**
  * Compares home databases that store a full day of writes with empty home databases. Run with `npm run bench -- day`.
- * It takes about an hour, and needs 50 GB of disk space.
+ * It takes up to two hours, and needs 50 GB of disk space.
  */
 import { fileURLToPath } from 'node:url'
 import { backupComparison } from './day/backup.ts'
