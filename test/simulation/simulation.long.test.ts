@@ -1,4 +1,5 @@
 /** Runs the simulation with several seeds. The simulation runs in child processes and uses the built package. */
+import { execFileSync } from 'node:child_process'
 import { beforeAll, expect, test } from 'vitest'
 import { repeatCount, sampled, sampledRarely } from '../support/sample.ts'
 import { findPlanted, simulationFaults } from './planted.ts'
@@ -14,6 +15,13 @@ test('the same seed produces the same history in two separate processes', async 
   )
   expect(first).toContain('FAULT')
   expect(second).toBe(first)
+})
+
+test('a power cut that follows a kill loses only commits that were not synced', () => {
+  const output = execFileSync(process.execPath, ['.cache/simulation/files/power-cuts.js'], { cwd: root, encoding: 'utf8' })
+  const fewestRows = Math.min(...JSON.parse(output))
+  expect(fewestRows).toBeGreaterThanOrEqual(10)
+  expect(fewestRows).toBeLessThan(20)
 })
 
 const histories = repeatCount({ some: 15, all: 120 })

@@ -63,6 +63,7 @@ export class Disk {
    * left as they are at that point.
    */
   trap: ((point: WritePoint) => void) | null = null
+  /** The synced part of each WAL, by the name of its database file. It stays synced when the process that wrote it exits. */
   readonly #synced = new Map<string, SyncPoint>()
   readonly #outside: Process
   #process: Process | null = null
@@ -83,7 +84,6 @@ export class Disk {
       const oldFolder = this.folder
       this.folder = newFolder()
       for (const name of readdirSync(oldFolder)) this.#copySurviving(path.join(oldFolder, name), path.join(this.folder, name), hasPower())
-      this.#synced.clear()
       // Close the files in a later event, because the killed process may still be running code in the current event.
       world.schedule(0, this.#outside, () => {
         closeAll(process)
