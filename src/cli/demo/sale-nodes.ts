@@ -98,7 +98,12 @@ export class SaleNodes implements Killable {
           throw error
         }),
     )
-    await this.#pollUntil(`take over from ${node.name}`, async () => ((await this.#waitForOwners()).includes(node) ? null : true))
+    // Partitions move one at a time, and each move starts a process.
+    await this.#pollUntil(
+      `take over from ${node.name}`,
+      async () => ((await this.#waitForOwners()).includes(node) ? null : true),
+      failoverTimeoutMs * this.#partitions,
+    )
   }
 
   /** Returns the owner of each partition, or the one owner of an app without partitions. During a failover, waits for the new owner. */
@@ -116,13 +121,13 @@ export class SaleNodes implements Killable {
   }
 
   /** Calls `find` repeatedly until its result is not null, and returns that result. */
-  async #pollUntil<Found>(action: string, find: () => Promise<Found | null>): Promise<Found> {
-    const deadline = performance.now() + failoverTimeoutMs
+  async #pollUntil<Found>(action: string, find: () => Promise<Found | null>, timeoutMs = failoverTimeoutMs): Promise<Found> {
+    const deadline = performance.now() + timeoutMs
     for (;;) {
       const found = await find()
       if (found !== null) return found
       if (performance.now() > deadline)
-        throw new CliError(exitCodes.unavailable, 'node-failed', `No node could ${action} within ${failoverTimeoutMs / 1000} s.`)
+        throw new CliError(exitCodes.unavailable, 'node-failed', `No node could ${action} within ${timeoutMs / 1000} s.`)
       await pause(pollMs)
     }
   }
