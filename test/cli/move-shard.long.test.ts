@@ -62,11 +62,14 @@ it.skipIf(missing !== null)(
     await expect.poll(() => deposit(oldNode), patiently).toEqual(deposited)
     expect(await oldNode.stop()).toMatchObject({ code: 0 })
     expect(await balanceIn(`${original}_moved`)).toBe(1)
+    // The old node may have stopped before the new one took over the other shard, and allow-perform needs every owner.
+    await expect.poll(() => post(newNode.url, 'deposit', 'owned', { account: stays, amount: 1 }), patiently).toMatchObject({ status: 200 })
 
     await post(newNode.url, 'remind', 'paused', { account: moves, amount: 1 })
     expect(await followUpsIn(restored)).toBe(1)
     expect(newNode.output()).toContain('perform is not called')
-    expect(await headrace(['scheduled', 'allow-perform', '--url', newNode.url])).toMatchObject({ code: 0 })
+    const allowed = await headrace(['scheduled', 'allow-perform', '--url', newNode.url])
+    expect(allowed.code, allowed.stderr).toBe(0)
     await expect.poll(() => followUpsIn(restored), patiently).toBe(0)
 
     await using third = await startPostgres({ follows: second })
