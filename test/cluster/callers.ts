@@ -132,6 +132,8 @@ export class Callers {
       } catch (error) {
         this.failures.push(`${name}: ${path}: ${String((error as Error).cause ?? error)}`)
       }
+      const failure = this.failures.at(-1)
+      if (failure?.includes('"status":"failed"')) throw new Error(`A command became a dead letter, so no retry can succeed. ${failure}`)
       await pause(20)
     }
   }

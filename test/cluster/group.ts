@@ -193,6 +193,16 @@ export class Group {
     return lines.filter((line) => /^\{.*"msg":.*\}$/.test(line)).map((line) => JSON.parse(line) as LogLine)
   }
 
+  /** Describes what the callers and the nodes have seen last. Callers retry forever, so a timeout alone does not say why they wait. */
+  describe(): string {
+    const { results, failures } = this.callers
+    const nodes = this.members.map(({ name, node: { child, output } }) => {
+      const exit = child.exitCode ?? child.signalCode
+      return `${name} ${exit === null ? 'is running' : `has exited (${exit})`}:\n${output().slice(-2_000)}`
+    })
+    return [`${results.size} commands were acknowledged. The last failed requests:`, ...failures.slice(-10), ...nodes].join('\n')
+  }
+
   /** Returns the value of a counter as the ledger's server shows it. */
   async countInLedger(key: string): Promise<number> {
     const [row] = await readServer<{ n: string }>(this.ledgerServer.url, `select n from counter where name = '${key}'`)

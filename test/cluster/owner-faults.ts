@@ -13,6 +13,8 @@ interface OwnerFault {
   end?(group: Group, member: GroupNode): unknown
   /** True if the same node may be the next owner. */
   readonly mayKeepHome?: true
+  /** True if the owner stays alive in home, so that a standby must request ownership. */
+  readonly needsRequest?: true
 }
 
 /** Delays a message that is on its way until the fault ends, so that the message arrives after the takeover. */
@@ -53,10 +55,10 @@ export const ownerFaults = {
     },
   },
   'hears nothing from home': { inject: (_group, { member }) => member.home.hold() },
-  'hears nothing from the other server': { inject: (_group, { member }) => member.ledger.hold() },
+  'hears nothing from the other server': { inject: (_group, { member }) => member.ledger.hold(), needsRequest: true },
   // The node learns at once that the result of its message is unknown, and can still reach the ledger to act on a guess.
   'loses its connections to home': { inject: (_group, { member }) => member.home.cut() },
-  'loses its connections to the other server': { inject: (_group, { member }) => member.ledger.cut() },
+  'loses its connections to the other server': { inject: (_group, { member }) => member.ledger.cut(), needsRequest: true },
 } satisfies Record<string, OwnerFault>
 
 export type OwnerFaultName = keyof typeof ownerFaults
@@ -106,4 +108,8 @@ export async function hitOwner(group: Group, name: OwnerFaultName, moment: Momen
   await group.callers.visit('both-0', group.without(member))
   await endFault(group, name, member)
   await group.callers.visit('both-0')
+  if (fault.needsRequest !== true) return
+  // A node's requests back off for up to ten minutes. The restart leaves a standby without a backoff for the group's next fault.
+  await member.node.stop()
+  await group.restart(member)
 }

@@ -88,6 +88,8 @@ for (const [ledger, engines] of [
           onTestFailed(stop)
           shared ??= Group.start({ ledger })
           const group = await shared
+          // Hooks run in reverse order, so this one sees the group before it is stopped.
+          onTestFailed(() => void process.stderr.write(`${group.describe()}\n`))
           await group.write(() => each.run(group), { callers: 6 })
           expect(await group.faults()).toEqual([])
         })
