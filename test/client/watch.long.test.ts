@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { type ClientError, createClient, watch } from '../../src/client/index.ts'
 import { serverMissing } from '../../src/dev-servers/binaries.ts'
 import type { CreateServerOptions } from '../../src/edge/index.ts'
-import { serveWithFastPath } from '../../src/edge/server/serve.ts'
+import { serve, serveWithFastPath } from '../../src/edge/server/serve.ts'
 import { accept, command, defineApp, query } from '../../src/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
@@ -46,7 +46,9 @@ async function startBoard(options: CreateServerOptions = {}) {
         check: ({ headers }) => (state.tokens.includes(headers['authorization'] ?? '') ? { tenant: 'all' } : null),
       },
     })
-    const server = await serveWithFastPath(app, { port, logLevel: 'silent', ...options })
+    // The fast path bypasses hooks, so a request on a new connection would not get their headers.
+    const serveApp = options.register === undefined ? serveWithFastPath : serve
+    const server = await serveApp(app, { port, logLevel: 'silent', ...options })
     afterTest(() => server.close())
     return server
   }
@@ -165,9 +167,9 @@ test.skipIf(missing !== null)(
     import { createClient, watch } from '/client/index.js'
     window.client = createClient(${JSON.stringify({ urls: server.url, headers })})
     window.seen = new Array(8).fill('')
-    window.errors = {}
+    window.errors = []
     seen.forEach(async (_, index) => {
-      for await (const text of watch(client.query.text, {}, { onError: ({ code }) => (errors[index] = code) })) seen[index] += text
+      for await (const text of watch(client.query.text, {}, { onError: ({ code }) => errors.push({ index, code }) })) seen[index] += text
     })
   </script>`
     const pageUrl = await listen(({ url = '' }, response) => {
@@ -184,6 +186,8 @@ test.skipIf(missing !== null)(
     await expect.poll(() => page.evaluate('seen'), eventually).toEqual(new Array(8).fill('A'))
     await page.evaluate("client.set('B')")
     await expect.poll(() => page.evaluate('seen'), eventually).toEqual(new Array(8).fill('AB'))
-    expect(await page.evaluate('Object.values(errors)')).toEqual(new Array(4).fill('streams-full'))
+    const errors = await page.evaluate<{ index: number; code: string }[]>('errors')
+    expect(new Set(errors.map(({ code }) => code))).toEqual(new Set(['streams-full']))
+    expect(new Set(errors.map(({ index }) => index)).size).toBe(4)
   },
 )
