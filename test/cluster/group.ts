@@ -62,11 +62,14 @@ export class Group {
   readonly server: Server
   readonly members: GroupNode[] = []
   readonly callers = new Callers(this.members)
+  /** The nodes that `prepareForReuse` restarts. */
+  readonly pendingRestarts: GroupNode[] = []
   readonly #ledgerServer: Server | undefined
   readonly #options: GroupOptions
   readonly #folder = temporaryFolder()
   /** All nodes that were ever started, for their logs. */
   readonly #started: Node[] = []
+  #isStopped = false
 
   private constructor(server: Server, ledgerServer: Server | undefined, options: GroupOptions) {
     this.server = server
@@ -121,6 +124,10 @@ export class Group {
       timeoutMs: nodeMsMax,
       ...(main === undefined ? {} : { main }),
     })
+    if (this.#isStopped) {
+      await node.stop('SIGKILL')
+      throw new Error(`The group was stopped while ${name} was starting.`)
+    }
     this.#started.push(node)
     return node
   }
@@ -128,6 +135,14 @@ export class Group {
   /** Restarts a node that has exited, with the same name and port. */
   async restart(member: GroupNode): Promise<void> {
     member.node = await this.#startNode(member, new URL(member.node.url).port)
+  }
+
+  /** Prepares the group for another fault. Call this after `faults`, because a restart could hide a violation. */
+  async prepareForReuse(): Promise<void> {
+    for (const member of this.pendingRestarts.splice(0)) {
+      await member.node.stop()
+      await this.restart(member)
+    }
   }
 
   without(...excluded: readonly GroupNode[]): GroupNode[] {
@@ -250,6 +265,7 @@ export class Group {
   }
 
   async stop(): Promise<void> {
+    this.#isStopped = true
     this.callers.stop()
     const proxies = this.members.flatMap(({ home, ledger }) => [home, ledger])
     for (const proxy of proxies) proxy.heal()

@@ -108,8 +108,6 @@ export async function hitOwner(group: Group, name: OwnerFaultName, moment: Momen
   await group.callers.visit('both-0', group.without(member))
   await endFault(group, name, member)
   await group.callers.visit('both-0')
-  if (fault.needsRequest !== true) return
   // A node's requests back off for up to ten minutes. The restart leaves a standby without a backoff for the group's next fault.
-  await member.node.stop()
-  await group.restart(member)
+  if (fault.needsRequest === true) group.pendingRestarts.push(member)
 }

@@ -92,6 +92,7 @@ for (const [ledger, engines] of [
           onTestFailed(() => void process.stderr.write(`${group.describe()}\n`))
           await group.write(() => each.run(group), { callers: 6 })
           expect(await group.faults()).toEqual([])
+          await group.prepareForReuse()
         })
       }
     },
