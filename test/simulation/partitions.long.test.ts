@@ -1,8 +1,10 @@
 /** Runs the simulation of an app with partitions. */
 import { beforeAll, expect, test } from 'vitest'
-import { repeatCount, sampledRarely } from '../support/sample.ts'
+import { repeatCount, sampledRarely, timeoutOfMinutes } from '../support/sample.ts'
 import { findPlanted, simulationFaults } from './planted.ts'
 import { root, simulate } from './simulate.ts'
+
+const timeout = timeoutOfMinutes({ some: 15, all: 60 })
 
 beforeAll(() => simulate('--help'))
 
@@ -14,9 +16,7 @@ async function expectNoViolation(histories: number, options: string): Promise<vo
 test.each([
   { app: '4 partitions that share their tables', options: '--partitions 4 --seconds 20', histories: repeatCount({ some: 4, all: 60 }) },
   { app: '3 shards', options: '--partitions 3 --shards --seconds 20', histories: repeatCount({ some: 2, all: 30 }) },
-])('every guarantee holds in $histories histories of $app', { timeout: 900_000 }, ({ options, histories }) =>
-  expectNoViolation(histories, options),
-)
+])('every guarantee holds in $histories histories of $app', { timeout }, ({ options, histories }) => expectNoViolation(histories, options))
 
 // A commit has time for either the large history or one planted fault.
 const large = '64 partitions on 16 nodes'
@@ -24,7 +24,7 @@ const partitionFaults = Object.keys(simulationFaults).filter((name) => name.incl
 
 for (const name of sampledRarely([large, ...partitionFaults]))
   if (name === large)
-    test(`every guarantee holds with ${large}`, { timeout: 900_000 }, () =>
+    test(`every guarantee holds with ${large}`, { timeout }, () =>
       expectNoViolation(repeatCount({ some: 1, all: 4 }), '--partitions 64 --nodes 16 --seconds 8'),
     )
   else
