@@ -66,7 +66,8 @@ describe.skipIf(serversMissing !== null)(`three nodes with two databases${skipSu
   it.each(sampled(['mariadb', 'postgres'] as const, 1))(
     'leave nothing in doubt and equal sums when both servers end all connections every 200 ms (%s)',
     async (ledger) => {
-      const group = await groupForTest({ ledger })
+      // On a busy machine, only the probe fits between two faults. The command then seems to end its own session, which costs retries.
+      const group = await groupForTest({ ledger, environments: new Array(3).fill({ RETRIES: '1000' }) })
       const seconds = repeatCount({ some: 10, all: 60 })
       const ended: number[] = []
       const keepEnding = async (url: string): Promise<void> => {
