@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const commits = { '0.1.0': '81a1c7f', '0.2.0': '65c8e7d', '0.3.0': 'a02cf73' } as const
+const commits = { '0.1.0': '81a1c7f', '0.2.0': '65c8e7d', '0.3.0': 'a02cf73', '0.4.0': '71417d0' } as const
 
 export type Release = keyof typeof commits
 export const releases = Object.keys(commits) as readonly Release[]

@@ -73,9 +73,9 @@ async function make(layout: Layout, dataDir: string, servers: Map<ServerPlace, S
   const story = ['--import', 'jiti/register', join(programs, 'story.ts')]
   run([...story, 'first', join(folder, 'answers.json')], environment, 'killed')
   for (const name of files) shrink(dataDir, name, 'pragma wal_checkpoint(truncate)')
-  // The number of the commit that contains the order 'decided'. After a kill, 0.2.0 first parks all waiting commands, while 0.3.0
-  // first parks only one command.
-  const commits = release === '0.2.0' ? waiting.length + 1 : 2
+  // The number of the commit that contains the order 'decided'. After a kill, 0.3.0 first parks only one command, while
+  // the other releases first park all waiting commands.
+  const commits = release === '0.3.0' ? 2 : waiting.length + 1
   const decided = isFirst ? 'commit.after-journal' : `${layout === 'postgres' ? 'acknowledge.before' : 'commit.after-decision'}:${commits}`
   run([...story, 'second'], { ...environment, HEADRACE_CRASH_POINT: decided }, 'killed')
   for (const name of readdirSync(dataDir)) if (/\.sqlite(-wal)?$/.test(name)) copyFileSync(join(dataDir, name), join(folder, name))
@@ -84,6 +84,8 @@ async function make(layout: Layout, dataDir: string, servers: Map<ServerPlace, S
     writeFileSync(join(folder, `${place}.sql`), dump)
     const prepared = await preparedIn(place, url, dump)
     if (prepared !== '') writeFileSync(join(folder, `${place}.prepared.sql`), prepared)
+    else if (layout !== 'postgres')
+      throw new Error(`${place} has no prepared transaction, so the kill missed its commit. Correct 'commits'.`)
   }
 }
 
