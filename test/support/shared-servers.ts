@@ -47,7 +47,8 @@ export const roleWithPassword = (name: string, password: string): string =>
   `create role ${name} login password '${password}' in role asks_password`
 
 async function request(path: string, method = 'GET'): Promise<string> {
-  const response = await fetch(`${inject('sharedServers')}/${path}`, { method })
+  // A test that blocks the event loop for seconds would not notice that the server has closed an idle connection.
+  const response = await fetch(`${inject('sharedServers')}/${path}`, { method, headers: { connection: 'close' } })
   const body = await response.text()
   if (!response.ok) throw new Error(body)
   return body
