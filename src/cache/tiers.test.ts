@@ -33,7 +33,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
     await server.stop()
   })
 
-  const store = () => redisCache({ url: server.url, prefix: `c${prefix}:`, timeoutMs: 20_000 })
+  const store = (timeoutMs = 20_000) => redisCache({ url: server.url, prefix: `c${prefix}:`, timeoutMs })
   /**
    * Creates an invalidation bus with long timeouts, so that a busy machine is not mistaken for a failure. Tests that
    * inject a fault pass `quick` to get a short `trustMs`.
@@ -706,19 +706,15 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
 
   describe('when Redis is paused', () => {
     it('L1 hits continue, misses time out and then skip the store, and the cache recovers automatically', async () => {
-      const cache = await node({ bus: bus(true), storeTimeoutMs: 100, breakerFailures: 3 })
+      // Without `storeTimeoutMs`, a miss would wait for the Redis client's timeout, and fail earlier at `hardTimeoutMs`.
+      const cache = await node({ store: store(60_000), bus: bus(true), storeTimeoutMs: 100, breakerFailures: 3 })
       await cache.get('hot', () => 'value')
       server.pause()
       try {
-        const times: number[] = []
         for (let i = 0; i < 12; i++) {
-          const began = performance.now()
           expect(await cache.get(`cold-${i}`, () => i)).toBe(i)
-          times.push(performance.now() - began)
           expect(cache.getSync('hot')).toBe('value')
         }
-        // Without the cache's `storeTimeoutMs`, the Redis client would wait for 20 s.
-        expect(Math.max(...times)).toBeLessThan(10_000)
         expect(cache.stats().storeSkipped).toBeGreaterThan(0)
       } finally {
         server.resume()
@@ -738,10 +734,9 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
       const [writer, reader] = [await node({ bus: bus(true), storeTimeoutMs: 100 }), await node({ bus: bus(true), storeTimeoutMs: 100 })]
       for (const cache of [writer, reader]) for (const key of ['a', 'b']) await cache.get(key, () => 'old')
       server.pause()
-      const began = performance.now()
       const results = await Promise.allSettled([writer.invalidate('a', 3), writer.invalidate('b')])
-      expect(performance.now() - began).toBeLessThan(10_000)
-      for (const result of results) expect(result).toMatchObject({ status: 'rejected', reason: { retryable: true } })
+      const reason = { retryable: true, message: expect.stringContaining('within 100 ms') }
+      for (const result of results) expect(result).toMatchObject({ status: 'rejected', reason })
       expect([writer.getSync('a'), writer.getSync('b')]).toEqual([undefined, undefined])
       server.resume()
       await expect.poll(() => [reader.getSync('a'), reader.getSync('b')]).toEqual([undefined, undefined])

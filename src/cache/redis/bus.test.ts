@@ -222,21 +222,20 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
 
   it('does not wait if there is no other node', async () => {
     const { bus } = await node()
-    const began = performance.now()
+    // Timers do not fire, so any wait lasts until the test times out.
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    onTestFinished(() => void vi.useRealTimers())
     for (let i = 0; i < 20; i++) await bus.publish(message('a'))
-    expect(performance.now() - began).toBeLessThan(longTrustMs / 2)
   })
 
   it('waits for an unreachable node until that node stops trusting its cache, and no longer', async () => {
     const writer = await node({ trust: trustMs })
     const cut = await node({ through: proxy, trust: trustMs })
     proxy.hold()
-    const began = performance.now()
     for (const name of ['a', 'b']) {
       await writer.bus.publish(message(name))
       expect(cut.trusts()).toBe(false)
     }
-    expect(performance.now() - began).toBeLessThan(longTrustMs / 2)
     expect(cut.names).toEqual([])
     proxy.heal()
     await expect.poll(() => cut.trusts()).toBe(true)
@@ -355,9 +354,10 @@ describe.skipIf(missing !== null)(`the cache bus on Redis${missing === null ? ''
     const writer = await node({ timeoutMs: 300 })
     const reader = await node({ trust: trustMs })
     server.pause()
-    const began = performance.now()
-    await expect(writer.bus.publish(message('a'))).rejects.toMatchObject({ code: 'engine-timeout' })
-    expect(performance.now() - began).toBeLessThan(10_000)
+    await expect(writer.bus.publish(message('a'))).rejects.toMatchObject({
+      code: 'engine-timeout',
+      message: expect.stringContaining('within 300 ms'),
+    })
     await expect.poll(() => reader.trusts()).toBe(false)
     server.resume()
     await expect.poll(() => reader.trusts()).toBe(true)

@@ -33,14 +33,13 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
 
   it('wakes waiters with a push notification, long before the lease expires', async () => {
     const [one, other] = [open(), open()]
-    const request = { key: 'pushed', floor: 0, minVersion: 0, leaseMs: 60_000, refresh: false, floorKeepMs }
+    const request = { key: 'pushed', floor: 0, minVersion: 0, leaseMs: 3_600_000, refresh: false, floorKeepMs }
     const lease = await one.lease(request)
-    const waits: Promise<number>[] = []
+    const waits: Promise<void>[] = []
     for (let i = 0; i < 20; i++) {
       const result = await other.lease({ ...request, key: `pushed` })
       if (result.state !== 'wait' || lease.state !== 'leased') throw new Error('the lease is not where it should be')
-      const began = performance.now()
-      waits.push(result.filled(60_000).then(() => performance.now() - began))
+      waits.push(result.filled(request.leaseMs))
     }
     if (lease.state === 'leased')
       await one.fill({
@@ -53,7 +52,7 @@ describe.skipIf(missing !== null)(`the cache on Redis${missing === null ? '' : `
         keepMs: 60_000,
         floorKeepMs,
       })
-    expect(Math.max(...(await Promise.all(waits)))).toBeLessThan(20_000)
+    await Promise.all(waits)
     await Promise.all([one.close(), other.close()])
   })
 

@@ -6,6 +6,8 @@ import assert from 'node:assert/strict'
 import type { CacheStore, FillAnswer, LeaseAnswer, StoreRead } from '../contract.ts'
 
 export const longMs = 30_000
+/** A duration that outlasts the test's timeout. A test that waits for this long fails. */
+export const hourMs = 3_600_000
 export const floorKeepMs = 60_000
 let keys = 0
 export const newKey = (): string => `conformance:${process.pid}:${Date.now().toString(36)}:${keys++}`

@@ -1,7 +1,7 @@
 /** Tests the leases of a shared cache store. A lease is the right to load the value of a key. Part of the suite in `conformance.ts`. */
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
-import { type CacheHarness, longMs, newKey, clientPairFixture, type TestRunner, textOf } from './conformance-client.ts'
+import { type CacheHarness, hourMs, longMs, newKey, clientPairFixture, type TestRunner, textOf } from './conformance-client.ts'
 
 export function leaseConformance({ describe, it }: TestRunner, engine: string, harness: CacheHarness): void {
   const withTwoClients = clientPairFixture(harness)
@@ -11,19 +11,19 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
       'grants the lease to one of many callers, and wakes the other callers when the value is stored',
       withTwoClients(async (one, other) => {
         const key = newKey()
-        const results = await Promise.all(Array.from({ length: 20 }, (_, index) => (index % 2 === 0 ? one : other).requestLease(key)))
+        const results = await Promise.all(
+          Array.from({ length: 20 }, (_, index) => (index % 2 === 0 ? one : other).requestLease(key, { leaseMs: hourMs })),
+        )
         const leased = results.filter((result) => result.state === 'leased')
         assert.equal(leased.length, 1)
-        const waiting = results.flatMap((result) => (result.state === 'wait' ? [result.filled(longMs)] : []))
+        const waiting = results.flatMap((result) => (result.state === 'wait' ? [result.filled(hourMs)] : []))
         assert.equal(waiting.length, 19)
         assert.equal(await one.fill(key, leased[0]?.token ?? '', 1, 'value'), 'stored')
-        const startedAt = performance.now()
         // A store without push notifications wakes its waiters periodically, so they must read the key again.
         for (;;) {
           await Promise.all(waiting)
           if (textOf(await other.store.read(key)) === 'value') break
         }
-        assert.ok(performance.now() - startedAt < longMs / 2)
       }),
     )
 
@@ -46,16 +46,14 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
       'stops waiting for a load when the timeout expires or the signal is aborted',
       withTwoClients(async (one, other) => {
         const key = newKey()
-        await one.lease(key)
+        await one.lease(key, { leaseMs: hourMs })
         const result = await other.requestLease(key)
         assert.equal(result.state, 'wait')
         const { filled } = result as Extract<typeof result, { state: 'wait' }>
         const stop = new AbortController()
-        const startedAt = performance.now()
-        const waits = [filled(20), filled(longMs, stop.signal)]
+        const waits = [filled(20), filled(hourMs, stop.signal)]
         stop.abort()
         await Promise.all(waits)
-        assert.ok(performance.now() - startedAt < longMs / 3)
       }),
     )
 
@@ -64,14 +62,12 @@ export function leaseConformance({ describe, it }: TestRunner, engine: string, h
       withTwoClients(async (one, other) => {
         const key = newKey()
         const first = await one.lease(key, { leaseMs: 300 })
-        const startedAt = performance.now()
         let second = await other.requestLease(key)
         while (second.state === 'wait') {
-          await second.filled(longMs)
+          await second.filled(hourMs)
           second = await other.requestLease(key)
         }
         assert.equal(second.state, 'leased')
-        assert.ok(performance.now() - startedAt < longMs / 2)
         assert.equal(await one.store.extend(key, first, longMs), false)
         assert.equal(await one.fill(key, first, 1, 'late'), 'superseded')
         assert.equal(await other.fill(key, (second as { token: string }).token, 1, 'in time'), 'stored')

@@ -10,6 +10,7 @@ import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import {
   type CacheHarness,
   floorKeepMs,
+  hourMs,
   longMs,
   newKey,
   clientPairFixture,
@@ -34,15 +35,18 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
       withTwoClients(async (one, other) => {
         const key = newKey()
         const body = Buffer.from(Array.from({ length: 512 }, (_, index) => index % 256))
+        const startedAt = performance.now()
         const token = await one.lease(key)
         assert.equal(
-          await one.store.fill({ key, token, version: 7, raise: false, body, freshMs: 10_000, keepMs: 20_000, floorKeepMs }),
+          await one.store.fill({ key, token, version: 7, raise: false, body, freshMs: hourMs, keepMs: 2 * hourMs, floorKeepMs }),
           'stored',
         )
         const read = await other.store.read(key)
         assert.deepEqual(Buffer.from(read.entry?.body ?? []), body)
         assert.equal(read.entry?.version, 7)
-        assert.ok((read.entry?.freshMs ?? 0) > 5_000 && (read.entry?.freshMs ?? 0) <= 10_050, `fresh for ${read.entry?.freshMs} ms`)
+        // The client's estimate of the server's clock may be wrong by the duration of a request.
+        const toleranceMs = 2 * (performance.now() - startedAt) + 50
+        assert.ok(Math.abs((read.entry?.freshMs ?? 0) - hourMs) <= toleranceMs, `fresh for ${read.entry?.freshMs} ms`)
         assert.equal(read.belowMs, 0)
         assert.equal((await other.requestLease(key)).state, 'hit')
       }),
@@ -67,8 +71,7 @@ export function valueConformance({ describe, it }: TestRunner, engine: string, h
         let read = await other.store.read(key)
         // Poll until the value is reported as expired. After only one request to a busy server, the client's estimate of the
         // server's clock is still imprecise.
-        for (const startedAt = performance.now(); (read.entry?.freshMs ?? 1) > 0; read = await other.store.read(key))
-          assert.ok(performance.now() - startedAt < longMs / 2)
+        while ((read.entry?.freshMs ?? 0) > 0) read = await other.store.read(key)
         assert.equal(textOf(read), 'old')
         const result = await other.requestLease(key)
         assert.equal(result.state, 'leased')
