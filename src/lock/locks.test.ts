@@ -10,6 +10,7 @@ import { sleepAwareClock, type LockClock } from './clock.ts'
 import { createLocks, type Locks } from './locks.ts'
 import type { Lease } from './lease.ts'
 import type { AcquireOptions, LocksOptions } from './options.ts'
+import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 
 /** A fake clock that the test advances manually, so that no test has to wait for real time. */
 class ManualClock implements LockClock {
@@ -592,13 +593,14 @@ describe('waiting for a lock', () => {
   })
 
   it("immediately requests a lock whose dead holder's lease expired while the process was paused", async () => {
+    useSteppedClock()
     const engine = memoryLocks()
     const dead = { key: 'k', id: 'dead', permits: readWriteLimit, limit: readWriteLimit, ttlMs: 300, waitMs: 0, tokenFloor: 0 }
     expect((await engine.acquire(dead)).state).toBe('granted')
     const locks = createLocks(engine)
     const next = locks.acquire('k', { waitMs: 60_000 })
     await settled()
-    blockEventLoop(1_000)
+    freezeFor(1_000)
     const later = new Promise((resolve) => setTimeout(resolve, 150, 'not yet'))
     expect(await Promise.race([next.then(({ held }) => held), later])).toBe(true)
     await locks.close()

@@ -16,11 +16,10 @@ import { createLocks, type Locks } from './index.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startPostgres, startRedis } from '../dev-servers/test-support/servers.ts'
 import { LockWorker, type WorkerOptions } from './test-support/worker-process.ts'
+import { withoutPolling } from './test-support/without-polling.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres')
 const ttlMs = 3_000
-/** The extra time that a test allows beyond the lease, because a busy machine can cause delays. */
-const slackMs = 10_000
 
 describe.skipIf(missing !== null)(`lock holders and waiters that are killed or paused${missing === null ? '' : ` (${missing})`}`, () => {
   let redis: Server
@@ -74,7 +73,7 @@ describe.skipIf(missing !== null)(`lock holders and waiters that are killed or p
     const worker = (): Promise<LockWorker> =>
       LockWorker.start({ engine, options: engines[engine].options(), databaseUrl } satisfies WorkerOptions)
     const using = async (run: (locks: Locks) => Promise<void>): Promise<void> => {
-      const locks = createLocks(engines[engine].open(), { ttlMs: 30_000, waitMs: 60_000 })
+      const locks = createLocks(engines[engine].open(), withoutPolling)
       try {
         await run(locks)
       } finally {
@@ -88,10 +87,8 @@ describe.skipIf(missing !== null)(`lock holders and waiters that are killed or p
         const { token } = await holder.call({ do: 'acquire', key: 'killed', ttlMs }).reply
         const next = locks.acquire('killed')
         await expect.poll(() => locks.counts.waiting, { interval: 2 }).toBe(1)
-        const start = performance.now()
         await holder.kill()
         const lease = await next
-        expect(performance.now() - start).toBeLessThan(ttlMs + slackMs)
         expect(lease.token).toBeGreaterThan(token ?? Number.POSITIVE_INFINITY)
       }))
 
@@ -99,7 +96,8 @@ describe.skipIf(missing !== null)(`lock holders and waiters that are killed or p
       using(async (locks) => {
         const doomed = await worker()
         const held = await locks.acquire('skipped')
-        const calls = Array.from({ length: 40 }, () => doomed.call({ do: 'acquire', key: 'skipped', ttlMs: 30_000 }))
+        // If the lock were granted to a dead waiter, that waiter's lease would block the key for an hour.
+        const calls = Array.from({ length: 40 }, () => doomed.call({ do: 'acquire', key: 'skipped', ttlMs: 3_600_000 }))
         await expect
           .poll(async () => (await locks.list()).find((lock) => lock.key === 'skipped')?.waiting, { interval: 5 })
           .toBe(calls.length)
@@ -107,11 +105,8 @@ describe.skipIf(missing !== null)(`lock holders and waiters that are killed or p
         await expect.poll(() => locks.counts.waiting, { interval: 2 }).toBe(1)
         await doomed.kill()
         await expect.poll(engines[engine].listening, { interval: 2 }).toBe(1)
-        const start = performance.now()
         await held.release()
         await next
-        // If the lock were granted to a dead waiter, that waiter's lease would block the key for 30 s.
-        expect(performance.now() - start).toBeLessThan(15_000)
       }))
 
     it(`${engine}: a holder that was paused past its lease detects the loss, and its write is refused`, () =>
@@ -133,20 +128,17 @@ describe.skipIf(missing !== null)(`lock holders and waiters that are killed or p
   }
 
   it('postgres: waiters are still served after the listening sessions are terminated', async () => {
-    const locks = createLocks(postgresLocks({ url: databaseUrl }), { ttlMs: 20_000, waitMs: 60_000 })
-    const others = createLocks(postgresLocks({ url: databaseUrl }), { ttlMs: 20_000 })
+    const locks = createLocks(postgresLocks({ url: databaseUrl }), withoutPolling)
+    const others = createLocks(postgresLocks({ url: databaseUrl }), withoutPolling)
     const held = await others.acquire('cut')
     const waiting = [1, 2, 3].map(() => locks.using('cut', () => 1))
     await expect.poll(() => locks.counts.waiting, { interval: 2 }).toBe(3)
     await pool.query(
       "select pg_terminate_backend(pid) from pg_stat_activity where datname = current_database() and query like 'listen headrace_lock%'",
     )
-    const start = performance.now()
     await held.release()
+    // The waiters repeat their requests only because the engine reports that notifications may have been lost.
     expect(await Promise.all(waiting)).toEqual([1, 1, 1])
-    // If the engine did not report that notifications may have been lost, the waiters would repeat their requests only after two
-    // thirds of their 20 s lease.
-    expect(performance.now() - start).toBeLessThan(12_000)
     await Promise.all([locks.close(), others.close()])
   })
 

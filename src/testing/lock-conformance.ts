@@ -32,6 +32,10 @@ export interface TestRunner {
 const longMs = 30_000
 /** The duration of leases that must expire during a test. */
 const shortMs = 300
+/** The duration of leases and waits that a correct engine never waits out. */
+const hourMs = 3_600_000
+/** How long a test waits before it reports a hang. Some test runners have no timeout of their own. */
+const hangMs = 120_000
 let keys = 0
 const newKey = (): string => `conformance:${process.pid}:${Date.now().toString(36)}:${keys++}`
 
@@ -138,12 +142,14 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
     it('grants a free key, and returns the same token if the acquisition is repeated', 1, async (...all) => {
       const [a] = all as [Client]
       const key = newKey()
+      const start = performance.now()
       const first = await a.hold(key)
       const again = await a.acquire(key, { id: first.id })
       assert.equal(again.result.state, 'granted')
       assert.equal((again.result as { token: number }).token, first.token)
       const { remainingMs } = again.result as { remainingMs: number }
-      assert.ok(remainingMs > longMs - 5_000 && remainingMs <= longMs, `remaining ${remainingMs}`)
+      const tookMs = performance.now() - start
+      assert.ok(remainingMs > longMs - tookMs - 5_000 && remainingMs <= longMs, `remaining ${remainingMs}`)
     })
 
     it('refuses a held key immediately if waitMs is 0, and does not queue the request', 2, async (...all) => {
@@ -206,7 +212,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [a] = all as [Client]
       const before = Date.now() * 1_000
       const { token } = await a.hold(newKey())
-      assert.ok(token > before - 5_000_000 && token < before + 60_000_000, `token ${token} at ${before}`)
+      assert.ok(token > before - 5_000_000 && token < Date.now() * 1_000 + 60_000_000, `token ${token} at ${before}`)
     })
 
     it('expires a lease that is not extended, grants the lock to the next waiter, and refuses the old holder', 2, async (...all) => {
@@ -230,12 +236,10 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
     it('expires shortened leases at their new deadline', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
-      const readers = [await a.hold(key, { permits: 1 }), await a.hold(key, { permits: 1 })]
-      const writer = await b.queue(key)
+      const readers = [await a.hold(key, { permits: 1, ttlMs: hourMs }), await a.hold(key, { permits: 1, ttlMs: hourMs })]
+      const writer = await b.queue(key, { waitMs: hourMs })
       for (const { id, token } of readers) await a.engine.extend(key, id, token, shortMs)
-      const start = performance.now()
-      await untilGranted(b, key, writer)
-      assert.ok(performance.now() - start < longMs / 2)
+      await unlessHanging(untilGranted(b, key, writer), 'the shortened leases did not expire')
     })
 
     it('extends a lease only if both the id and the token match', 2, async (...all) => {
@@ -366,18 +370,16 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
       const [a, b, c] = all as Three
       const key = newKey()
       const held = await a.hold(key)
-      await c.queue(key)
-      const first = await b.queue(key)
-      await c.queue(key)
-      const second = await a.queue(key)
+      const forAnHour = { ttlMs: hourMs, waitMs: hourMs }
+      await c.queue(key, forAnHour)
+      const first = await b.queue(key, { waitMs: hourMs })
+      await c.queue(key, forAnHour)
+      const second = await a.queue(key, { waitMs: hourMs })
       await harness.crash(c.engine)
-      const start = performance.now()
       await a.engine.release(key, held.id)
-      await b.granted(first)
+      await unlessHanging(b.granted(first), 'the dead waiter at the front was not skipped')
       await b.engine.release(key, first)
-      await a.granted(second)
-      const tookMs = performance.now() - start
-      assert.ok(tookMs < longMs / 2, `it took ${tookMs} ms past waiters that are dead, with leases of ${longMs} ms`)
+      await unlessHanging(a.granted(second), 'the dead waiter in the middle was not skipped')
       assert.equal((await a.engine.list(10_000)).find((lock) => lock.key === key)?.waiting, 0)
     })
 
@@ -544,13 +546,14 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
   })
 
   it('stops waiting at the timeout or when the signal aborts, and leaves no entry in the queue', 2, async (engines) => {
-    const [mine, theirs] = engines.map((engine) => createLocks(engine, longTimeouts)) as [Locks, Locks]
+    const [mine, theirs] = engines.map((engine) => createLocks(engine, { ...longTimeouts, waitMs: hourMs })) as [Locks, Locks]
     const key = newKey()
     const held = await theirs.acquire(key)
     const start = performance.now()
-    await assert.rejects(mine.acquire(key, { waitMs: 120 }), (error) => HeadraceError.is(error) && error.code === 'lock-timeout')
+    const waiting = unlessHanging(mine.acquire(key, { waitMs: 120 }), 'the wait did not end at its timeout')
+    await assert.rejects(waiting, (error) => HeadraceError.is(error) && error.code === 'lock-timeout')
     const tookMs = performance.now() - start
-    assert.ok(tookMs >= 115 && tookMs < longMs, `it took ${tookMs} ms`)
+    assert.ok(tookMs >= 115, `it took ${tookMs} ms`)
     const controller = new AbortController()
     const aborted = mine.acquire(key, { signal: controller.signal })
     await queued(mine, 1)
@@ -648,6 +651,8 @@ async function untilGranted(client: Client, key: string, id: string): Promise<nu
 
 const queued = (locks: { readonly counts: { readonly waiting: number } }, waiting: number): Promise<void> =>
   until(async () => locks.counts.waiting === waiting)
+
+const unlessHanging = <T>(work: Promise<T>, failure: string): Promise<T> => withTimeout(work, hangMs, () => assert.fail(failure))
 
 /** Polls until the condition is true. Used for changes that emit no event. */
 async function until(condition: () => Promise<boolean>): Promise<void> {

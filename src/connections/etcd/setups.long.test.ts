@@ -8,12 +8,13 @@ import { etcdDecisions, etcdLocks } from '../../entries/etcd.ts'
 import { createLocks, type Locks } from '../../lock/index.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { addEtcdUser, etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
+import { withoutPolling } from '../../lock/test-support/without-polling.ts'
 
 const missing = serverMissing('etcd') ?? serverMissing('openssl')
 const password = 's3cr@t/#'
 
 function locksAt(url: string, prefix?: string): Locks {
-  const locks = createLocks(etcdLocks({ url, prefix, timeoutMs: 20_000 }), { waitMs: 30_000, ttlMs: 120_000 })
+  const locks = createLocks(etcdLocks({ url, prefix, timeoutMs: 20_000 }), withoutPolling)
   onTestFinished(() => locks.close())
   return locks
 }
@@ -32,10 +33,8 @@ async function handOver(from: Locks, to: Locks): Promise<void> {
   const lease = await from.acquire('key')
   const waiting = to.acquire('key')
   await expect.poll(() => to.counts.waiting).toBe(1)
-  const releasedAt = performance.now()
   await lease.release()
   await (await waiting).release()
-  expect(performance.now() - releasedAt, 'woken by a push').toBeLessThan(12_000)
 }
 
 describe.skipIf(missing !== null)(`etcd${missing === null ? '' : ` (${missing})`}`, () => {

@@ -120,14 +120,13 @@ describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? 
     const { proxy, url } = await proxied()
     const a = clientAt(url, { timeoutMs: 500 })
     proxy.hold()
-    const from = performance.now()
-    const calls: Promise<unknown>[] = []
-    for (let number = 0; number < 40; number++) {
-      calls.push(a.acquire('silent', number).catch((error: unknown) => error))
-      await pause(5)
-    }
-    for (const error of await Promise.all(calls)) expect(error).toMatchObject({ code: 'engine-timeout' })
-    expect(performance.now() - from).toBeLessThan(15_000)
+    const acquire = (number: number): Promise<unknown> => a.acquire('silent', number).catch((error: unknown) => error)
+    const first = acquire(0)
+    await pause(5)
+    const errors = await Promise.all([first, ...Array.from({ length: 39 }, (_, index) => acquire(index + 1))])
+    for (const error of errors) expect(error).toMatchObject({ code: 'engine-timeout' })
+    // Calls that fail together get the same error.
+    expect(new Set(errors.slice(1)).size).toBe(1)
   })
 
   // The remaining tests keep the server busy, or change all of its data.

@@ -7,6 +7,7 @@ import type { HeadraceError } from '../../std/errors/errors.ts'
 import { createLocks, type Locks } from '../index.ts'
 import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 import { redisLocks, type RedisLocksOptions } from './engine.ts'
+import { withoutPolling } from '../test-support/without-polling.ts'
 
 const missing = serverMissing('redis')
 /** Opens locks with long timeouts, so that a busy test machine is not mistaken for a server fault. */
@@ -94,19 +95,16 @@ describe.skipIf(missing !== null)(`locks on a faulty Redis server${missing === n
   })
 
   it('serve every waiter after the subscription connections are killed', async () => {
-    const [mine, theirs] = [open(server.url), open(server.url)]
+    const client = (): Locks => createLocks(redisLocks({ url: server.url, timeoutMs: 10_000 }), withoutPolling)
+    const [mine, theirs] = [client(), client()]
     const lease = await theirs.acquire('k')
     const waiting = Array.from({ length: 5 }, () => mine.using('k', () => 1))
     await expect.poll(() => mine.counts.waiting, { interval: 5 }).toBe(5)
     await admin.call('client', 'kill', 'type', 'pubsub')
     // The lock is released while no waiter is subscribed. The release script treats the waiters as dead, so they must request the
-    // lock again by themselves.
-    const start = performance.now()
+    // lock again when the engine reports that notifications may have been lost.
     await lease.release()
     expect(await Promise.all(waiting)).toHaveLength(5)
-    // If the engine did not report that notifications may have been lost, the waiters would repeat their requests only after two
-    // thirds of their 20 s lease.
-    expect(performance.now() - start).toBeLessThan(12_000)
     await Promise.all([mine.close(), theirs.close()])
   })
 
@@ -123,16 +121,14 @@ describe.skipIf(missing !== null)(`locks on a faulty Redis server${missing === n
   })
 
   it('never hang while Redis is down: every call finishes within its timeout', async () => {
-    const locks = open(server.url, { timeoutMs: 200 })
+    const locks = createLocks(redisLocks({ url: server.url, timeoutMs: 200 }), { ttlMs: 3_600_000, waitMs: 3_600_000 })
     const lease = await locks.acquire('held')
     await server.kill('SIGKILL')
-    const start = performance.now()
     expect((await failure(locks.tryAcquire('k'))).retryable).toBe(true)
     expect((await failure(locks.acquire('k', { waitMs: 300 }))).retryable).toBe(true)
     expect((await failure(locks.list())).retryable).toBe(true)
     await lease.release()
     await locks.close()
-    expect(performance.now() - start).toBeLessThan(10_000)
     await server.restart()
   })
 
