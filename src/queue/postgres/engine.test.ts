@@ -1,6 +1,6 @@
 import { getEventListeners } from 'node:events'
 import pg from 'pg'
-import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { queueConformance } from '../test-support/conformance.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
@@ -9,10 +9,18 @@ import { type NewMessage, sharedPartition } from '../contract.ts'
 import { type DeadLease, crashableClients } from '../test-support/crash-harness.ts'
 import { createQueue, type Delivery } from '../index.ts'
 import { postgresQueue, postgresQueueCapabilities } from './engine.ts'
+import { PostgresLease } from './lease.ts'
+import { Poller } from './poller.ts'
 
 const missing = serverMissing('postgres')
 /** The timeout must be long enough for a busy machine, even when a hundred calls wait for a pooled connection. */
 const timeoutMs = 60_000
+
+/** Stops the polling until the test ends, so that a waiting `take` depends on notifications. Only for tests that run alone. */
+function stopPolling(): void {
+  const watch = vi.spyOn(Poller.prototype, 'watch').mockReturnValue(() => {})
+  onTestFinished(() => watch.mockRestore())
+}
 
 describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   let url: string
@@ -34,10 +42,18 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
 
   queueConformance({ describe, it: it.concurrent, itAlone: it }, 'postgres', {
     capabilities: postgresQueueCapabilities,
+    stopPolling,
     ...crashableClients(() => postgresQueue({ url, timeoutMs }), runOut),
   })
 
   it('wakes a consumer promptly if a message is put back just as the consumer begins to wait', async () => {
+    // A consumer that misses the notification finds the message neither by polling, nor when its `take` ends.
+    stopPolling()
+    const { take } = PostgresLease.prototype
+    const longTake = vi.spyOn(PostgresLease.prototype, 'take').mockImplementation(function (this: PostgresLease, options) {
+      return take.call(this, { ...options, waitMs: options.waitMs === 0 ? 0 : 3_600_000 })
+    })
+    onTestFinished(() => longTake.mockRestore())
     const engine = postgresQueue({ url, timeoutMs })
     const queue = createQueue({ engine })
     try {
@@ -48,24 +64,13 @@ describe.skipIf(missing !== null)(`queues on PostgreSQL${missing === null ? '' :
         again()
       }
       await queue.consumer.run('again', fails, { retryBaseMs: 1 })
-      const times: number[] = []
-      let [pausedMs, lastTickAt] = [0, performance.now()]
-      const ticker = setInterval(() => {
-        pausedMs += Math.max(0, performance.now() - lastTickAt - 50)
-        lastTickAt = performance.now()
-      }, 10)
-      onTestFinished(() => clearInterval(ticker))
       for (let round = 0; round < 40; round++) {
         const isAgain = new Promise<void>((resolve) => {
           again = resolve
         })
-        const start = performance.now() - pausedMs
         await queue.producer.publish('again', round)
         await isAgain
-        times.push(performance.now() - pausedMs - start)
       }
-      // A consumer that misses the notification finds the message only at its next poll, one second later.
-      expect(times.filter((ms) => ms > 900).length).toBeLessThan(3)
     } finally {
       await queue.close()
     }

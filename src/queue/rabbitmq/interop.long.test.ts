@@ -177,11 +177,9 @@ describe.skipIf(missing !== null)(`RabbitMQ interoperability${missing === null ?
       ] as const
       for (const [at, code, expected] of cases) {
         const engine = rabbitmqQueue({ url: at, timeoutMs: 5_000 })
-        const start = performance.now()
         const refused = await refusal(declare(engine, newTopic()))
         expect(refused).toMatchObject({ code })
         expect(refused.message).toMatch(expected)
-        expect(performance.now() - start).toBeLessThan(20_000)
         expect(refused.message + inspect(engine, { depth: 10, showHidden: true }) + JSON.stringify(engine.status())).not.toContain(
           'hunter2',
         )

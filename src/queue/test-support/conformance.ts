@@ -42,6 +42,8 @@ export interface QueueHarness extends ConsumerHarness {
    * must then report `oldestPublishedAt` for exactly the partitions that have such a message.
    */
   readonly prefetches?: boolean | undefined
+  /** Stops, until the test ends, any polling with which the engine makes up for lost notifications. */
+  stopPolling?(): void
 }
 
 const partitions = 4
@@ -601,14 +603,27 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     itIf(capabilities.expires, 'keeps a lease that is extended', async ({ lease, topic, openEngine, topicOn }) => {
       const remote = await topicOn(await openEngine())
       const ttlMs = 3_000
-      const own = await lease({ ttlMs })
-      for (const end = performance.now() + ttlMs * 1.1; performance.now() < end; ) {
-        await pause(ttlMs / 5)
-        assert.equal(await own.extend(), true)
-        assert.equal(await remote.lease({ group: 'g', partition: keyPartition, ttlMs }), null)
+      /** Returns false if the machine was so slow that the lease may have expired. Such an attempt proves nothing. */
+      const outlastsTtl = async (own: QueueLease, requestedAt: number): Promise<boolean> => {
+        for (let since = requestedAt, end = performance.now() + ttlMs * 1.1; performance.now() < end; ) {
+          await pause(ttlMs / 5)
+          const extendedAt = performance.now()
+          const isHeld = await own.extend()
+          const other = await remote.lease({ group: 'g', partition: keyPartition, ttlMs })
+          await other?.release()
+          if (performance.now() - since >= ttlMs) return false
+          assert.deepEqual([isHeld, other], [true, null])
+          since = extendedAt
+        }
+        return true
       }
       await topic.append([message()])
-      assert.equal((await takeMessages(own, 1)).length, 1)
+      for (;;) {
+        const requestedAt = performance.now()
+        const own = await lease({ ttlMs })
+        if (await outlastsTtl(own, requestedAt)) return assert.equal((await takeMessages(own, 1)).length, 1)
+        await own.release()
+      }
     })
 
     it('redelivers all unacknowledged messages under a higher epoch after a consumer crashes', async ({
@@ -1119,22 +1134,16 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
     })
 
     itAlone('wakes a waiting consumer as soon as a message arrives, without relying on polling', async ({ lease, openEngine, topicOn }) => {
+      harness.stopPolling?.()
       const own = await lease()
       const remote = await topicOn(await openEngine())
-      const times: number[] = []
       for (let round = 0; round < 20; round++) {
-        const next = own.take(takeAll)
+        const next = own.take({ ...takeAll, waitMs: 3_600_000 })
         // Let the `take` call start waiting before the message is appended.
         await pause(5)
         await remote.append([message()])
-        const start = performance.now()
         assert.equal((await next).length, 1)
-        times.push(performance.now() - start)
       }
-      // A consumer that polls once per second would receive every message about a second late. Check the median, because a busy
-      // machine causes occasional delays.
-      const [median] = times.sort((a, b) => a - b).slice(10)
-      assert.ok((median ?? 0) < 700, `${times.map(Math.round).join(', ')} ms`)
     })
 
     itAlone(
