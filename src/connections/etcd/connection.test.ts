@@ -12,6 +12,7 @@ import { type EtcdConnection, etcdConnection } from './connection.ts'
 import { mayBeApplied } from './errors.ts'
 import { startRequestProxy } from './test-support/request-proxy.ts'
 import { put, transaction, when } from './requests.ts'
+import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 
 const missing = serverMissing('etcd')
 
@@ -38,6 +39,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
   }
 
   it('fails immediately if no member is listening, and names the address but not the password', async () => {
+    useSteppedClock()
     const from = performance.now()
     const error = await failureOf(write(open(`etcd://app:s3cret@${refusingAddress},${refusingAddress}`, 60_000)))
     expect(performance.now() - from).toBeLessThan(30_000)
@@ -80,6 +82,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
   })
 
   it('fails every call at its timeout, including queued calls, and works again afterwards', async () => {
+    useSteppedClock()
     const proxy = await proxied()
     const connection = open(`etcd://127.0.0.1:${proxy.port}`, 300)
     proxy.hold()

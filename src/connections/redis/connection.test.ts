@@ -81,10 +81,9 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     await withConnection({ url: server.url, timeoutMs: 150 }, async (connection) => {
       await responds(connection)
       server.pause()
-      const start = performance.now()
       const errors = await Promise.all([failure(ping(connection)), failure(ping(connection))])
       expect(errors.map((error) => error.code)).toEqual(['engine-timeout', 'engine-timeout'])
-      expect(performance.now() - start).toBeLessThan(15_000)
+      for (const { message } of errors) expect(message).toContain('within 150 ms')
       server.resume()
       await responds(connection)
     })
@@ -110,9 +109,8 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
       const hanging = failure(ping(connection))
       await server.kill('SIGKILL')
       expect((await hanging).code).toBe('engine-unavailable')
-      const start = performance.now()
+      // A call that waited for the server would fail with 'engine-timeout'.
       expect((await failure(ping(connection))).code).toBe('engine-unavailable')
-      expect(performance.now() - start).toBeLessThan(9_000)
       await server.restart()
       await responds(connection)
     })

@@ -12,6 +12,7 @@ import { readOnlyCheckIntervalMs } from '../../connections/read-only-server.ts'
 import { postgres } from './database.ts'
 import type { PostgresOptions } from './options.ts'
 import type { PostgresParticipant } from './participant.ts'
+import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 
 const missing = serverMissing('postgres')
 const start = { statementTimeoutMs: 20_000 }
@@ -650,6 +651,7 @@ describe.skipIf(missing !== null)(`PostgreSQL edge cases${missing === null ? '' 
 
   it('one timeout covers both the wait for other branches and the wait for other users of the pool', async () => {
     await ready()
+    useSteppedClock()
     const theirs = new pg.Pool({ connectionString: urlOf(server, 'shop'), max: 1 })
     const one = await open('left', { pool: theirs, connectTimeoutMs: 1_000 })
     const branch = await begun(one)

@@ -305,9 +305,7 @@ describe("one writer at a time: a coordinator's SQLite file", () => {
   it('refuses a transaction that opens the file under two participant names, instead of deadlocking', async () => {
     const [one, two] = [await open(), await open('again')]
     const branch = await begin(one)
-    const began = performance.now()
-    expect(await codeOf(begin(two, { gid: branch.gid, statementTimeoutMs: 60_000 }))).toBe('protocol-unavailable')
-    expect(performance.now() - began).toBeLessThan(30_000)
+    expect(await codeOf(begin(two, { gid: branch.gid, statementTimeoutMs: 3_600_000 }))).toBe('protocol-unavailable')
     await branch.abort()
   })
 

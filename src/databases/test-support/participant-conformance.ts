@@ -65,6 +65,8 @@ export interface ParticipantRunner {
 
 /** The statement timeout for branches that must not time out. It is long enough to outlast pauses of the test machine. */
 const statementTimeoutMs = 20_000
+/** The statement timeout for branches that something else must end. The test times out before it does. */
+const hourMs = 3_600_000
 /** The maximum time for which a call is retried after retryable errors, in milliseconds. */
 const maxElapsedMs = 30_000
 
@@ -478,12 +480,10 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       const holder = await begin(one, newGid())
       await holder.database.addMany('item', 'id', [{ id, n: 1 }])
       const controller = new AbortController()
-      const waiter = await begin(one, newGid(), { signal: controller.signal })
+      const waiter = await begin(one, newGid(), { signal: controller.signal, statementTimeoutMs: hourMs })
       const waiting = codeOf(waiter.database.addMany('item', 'id', [{ id, n: 1 }]))
-      const started = performance.now()
       controller.abort()
       assert.equal(await waiting, 'wait-aborted')
-      assert.ok(performance.now() - started < statementTimeoutMs / 2, 'the signal did not end the statement')
       assert.notEqual(await codeOf(waiter.commit()), 'nothing')
       await waiter.abort()
       await holder.commit()
@@ -498,15 +498,13 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       await holder.database.addMany('item', 'id', [{ id, n: 1 }])
       for (const by of ['signal', 'abort'] as const) {
         const controller = new AbortController()
-        const waiter = await begin(one, newGid(), { signal: controller.signal })
+        const waiter = await begin(one, newGid(), { signal: controller.signal, statementTimeoutMs: hourMs })
         void waiter.database.addMany('item', 'id', [{ id, n: 1 }])
         const committing = codeOf(waiter.commit())
         await yieldTurns(2)
-        const started = performance.now()
         if (by === 'signal') controller.abort()
         else await waiter.abort()
         assert.notEqual(await committing, 'nothing')
-        assert.ok(performance.now() - started < statementTimeoutMs / 2, `the commit did not notice it (${by})`)
         await waiter.abort()
       }
       await holder.commit()
@@ -533,13 +531,11 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       for (let passed = 0; passed < 5; passed++) {
         const one = await open()
         await (await begin(one, newGid())).commit()
-        const beginning = begin(one, newGid(), { epochs: [{ deployment: newGid(), partition: 0, epoch: 1 }] })
+        const beginning = begin(one, newGid(), { epochs: [{ deployment: newGid(), partition: 0, epoch: 1 }], statementTimeoutMs: hourMs })
         const errorCode = codeOf(beginning)
         await yieldTurns(passed)
-        const closed = performance.now()
         await one.close()
         const code = await errorCode
-        assert.ok(performance.now() - closed < statementTimeoutMs / 2, 'the branch was not notified that its participant is closed')
         if (code !== 'nothing') continue
         const branch = await beginning
         assert.notEqual(await codeOf(branch.database.insertMany('item', [item(id, 1)])), 'nothing')

@@ -16,6 +16,7 @@ import { clusterState, invalidatedSince } from './cluster-statements.ts'
 import { outcomesById } from './outcome-statements.ts'
 import { advanceHome } from './statements.ts'
 import { initialRotation } from './table-rotation.ts'
+import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 
 const missing = serverMissing('postgres')
 
@@ -301,6 +302,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL${skipSuffix(missing)}`, 
   })
 
   it('closes within seconds when the server stops responding, and the next start takes over', async () => {
+    useSteppedClock()
     const at = await store()
     const { proxy, home } = await behindProxy(at, { statementTimeoutMs: 1_000 })
     await put(home, 1)

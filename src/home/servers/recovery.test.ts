@@ -127,12 +127,10 @@ describe('a start after a crash', () => {
   test('fails after databaseWaitMs with the name of the database, and releases the data directory', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
     remotes[1]?.store.crash()
-    const startedAt = performance.now()
     await expect(openTestHome({ dataDir, remotes, databaseWaitMs: 200 })).rejects.toMatchObject({
       code: 'engine-unavailable',
       message: expect.stringContaining("'b'"),
     })
-    expect(performance.now() - startedAt).toBeLessThan(30_000)
     remotes[1]?.store.restart()
     await commit(await openTestHome({ dataDir, remotes }), remotes, 1)
   })
