@@ -46,8 +46,8 @@ test('the chunks do not affect how a malformed stream is parsed', () => {
 
 test('parses a large event in small chunks in linear time', () => {
   // A parser that scanned its buffer for each chunk would read 64 GiB.
-  const startedAt = performance.now()
+  const before = process.cpuUsage()
   const { events } = parse(Buffer.from(`data: ${'x'.repeat(2 ** 23)}\n\n`), new Array(2 ** 14).fill(2 ** 9))
   expect(events[0]?.data.length).toBe(2 ** 23)
-  expect(performance.now() - startedAt).toBeLessThan(10_000)
+  expect(process.cpuUsage(before).user / 1_000, 'milliseconds of CPU time').toBeLessThan(10_000)
 })

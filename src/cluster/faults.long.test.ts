@@ -25,6 +25,7 @@ import { TcpProxy } from '../testing/tcp-proxy.ts'
 import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from './test-support/harness.ts'
 import { connectToPeer } from './peers.ts'
 import { PeerChallenge } from './peer-challenge.ts'
+import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 
 const missing = serverMissing('postgres')
 /** Returns app options that put a command queue in front of the app. Each queue has its own SQLite file. */
@@ -60,18 +61,18 @@ it.skipIf(missing !== null)('an app with a queue waits at startup while home has
   expect(await starting).toBe('nothing')
 })
 
-it('stop() ends the startup wait for an unavailable database', { timeout: 10_000 }, async () => {
-  const { app } = countingApp(`postgres://nobody@${refusingAddress}/none`, { databaseWaitMs: 60_000 })
+it('stop() ends the startup wait for an unavailable database', async () => {
+  const { app } = countingApp(`postgres://nobody@${refusingAddress}/none`, { databaseWaitMs: 3_600_000 })
   const start = codeOf(app.start())
   await app.stop()
   expect(await start).toBe('engine-unavailable')
 })
 
-it('stop() ends the startup wait for a database that accepts connections but never responds', { timeout: 8_000 }, async () => {
+it('stop() ends the startup wait for a database that accepts connections but never responds', async () => {
   const silent = createServer().listen(0, '127.0.0.1')
   onFinished(() => void silent.close())
   await once(silent, 'listening')
-  const { app } = countingApp(`postgres://nobody@127.0.0.1:${(silent.address() as AddressInfo).port}/none`)
+  const { app } = countingApp(`postgres://nobody@127.0.0.1:${(silent.address() as AddressInfo).port}/none`, { databaseWaitMs: 3_600_000 })
   const start = codeOf(app.start())
   await once(silent, 'connection')
   await app.stop()
@@ -353,17 +354,19 @@ describe.skipIf(missing !== null)(`a node in a cluster${skipSuffix(missing)}`, {
   })
 
   it('refuses a command that only it knows if it stays unable to serve home, and still forwards other commands', async () => {
+    useSteppedClock()
     const url = await createDatabase()
     await startApp(countingApp(url, { nodeName: 'a', ...inFront() }))
     const closed = inFront()
     await closed.queue.close()
     const { app, reset, add } = await startApp(countingApp(url, { nodeName: 'b', ...closed }, true))
     expect(await codeOf(app.submit(reset, {}))).toBe('not-ready')
-    const next = codeOf(app.submit(reset, {}))
     const since = performance.now()
+    const next = codeOf(app.submit(reset, {})).then((code) => ({ code, waitedMs: performance.now() - since }))
     expect(await app.submit(add, { id: 'reset' })).toMatchObject({ status: 'committed' })
-    expect(await next).toBe('not-ready')
-    expect(performance.now() - since).toBeLessThan(3_000)
+    const { code, waitedMs } = await next
+    expect(code).toBe('not-ready')
+    expect(waitedMs).toBeLessThan(3_000)
   })
 
   it('preserves the order of unanswered commands when an owner with an older app replaces a newer owner', async () => {

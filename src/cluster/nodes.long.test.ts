@@ -155,7 +155,8 @@ describe.skipIf(missing !== null)(`nodes that share a home${skipSuffix(missing)}
     )
     const named = nextEvent('headrace:notice', ({ level, message }) => level === 'error' && message.includes('has lost batches 2 to 2'))
     await (await connectClient(url)).query(`update headrace.headrace_home set batch = batch - 1; update counter set n = 1`)
-    await expect.poll(queryAll, { timeout: 5_000 }).toEqual([1, 1])
+    // The timeout is shorter than the TTL of the cached results, which is one minute.
+    await expect.poll(queryAll, { timeout: 30_000 }).toEqual([1, 1])
     await Promise.all([notice, named])
   })
 

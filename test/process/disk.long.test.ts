@@ -11,26 +11,25 @@ import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 const diskBytes = 48 * 1024 ** 2
-/** The maximum time until a command is refused. It is many times the typical value, to allow for busy machines. */
-const refusalMsMax = 3_000
 const why = whyNoSmallDisk()
 
 describe.skipIf(why !== null)(`a small disk${skipSuffix(why)}`, () => {
   test('that is full makes the node refuse commands immediately and fail /readyz, until space is freed', async ({ onTestFinished }) => {
     const folder = smallDisk(diskBytes, onTestFinished)
-    const node = await startNode(app, join(folder, 'data'))
+    // A node that retried the batch would not refuse the command before the caller stops waiting.
+    const environment = { HEADRACE_RETRY_BASE_MS: '60000', HEADRACE_RETRY_MAX_MS: '3600000' }
+    const node = await startNode(app, join(folder, 'data'), [], { environment })
     onTestFinished(async () => void (await node.stop('SIGKILL')))
     const free = fill(folder, 0)
     // Send commands until one is refused. The first few commands may still fit into the free space of the last page.
-    const refused = async (): Promise<{ readonly id: string; readonly ms: number }> => {
+    const refused = async (): Promise<{ readonly id: string; readonly code: unknown }> => {
       for (let n = 0; ; n++) {
-        const startedAt = performance.now()
-        const { status } = await post(node.url, 'note.add', `full-${n}`, {})
-        if (status !== 200) return { id: `full-${n}`, ms: performance.now() - startedAt }
+        const { status, body } = await post(node.url, 'note.add', `full-${n}`, {})
+        if (status !== 200) return { id: `full-${n}`, code: body['code'] }
       }
     }
-    const { id, ms } = await refused()
-    expect(ms).toBeLessThan(refusalMsMax)
+    const { id, code } = await refused()
+    expect(code).toBe('disk-full')
     expect(await get(`${node.url}/readyz`)).toMatchObject({ status: 503, body: { code: 'not-ready' } })
     const { findings } = (await get(`${node.url}/admin/doctor`)).body
     expect((findings as unknown[])[0]).toMatchObject({ check: 'disk', level: 'error' })

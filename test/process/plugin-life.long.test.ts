@@ -9,6 +9,7 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { get, post, temporaryFolder } from '../cli/headrace.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
 
 test('the plugin is ready only once it can identify callers', async ({ onTestFinished }) => {
   const folder = temporaryFolder()
@@ -124,6 +125,7 @@ describe('an app file that fails to load after the plugin has been registered', 
 })
 
 test('the server closes immediately while the app file is still loading', async () => {
+  useSteppedClock()
   const folder = temporaryFolder()
   const file = join(folder.path, 'app.ts')
   const loads = join(folder.path, 'loads')

@@ -11,6 +11,9 @@ import { urlWithServerErrors } from '../../queue/test-support/protocol-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { freezeFor, useSteppedClock } from '../../../test/support/stepped-clock.ts'
+import { homeProbeMs } from './outage.ts'
+import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 
 const missing = serverMissing('postgres')
 const skipped = missing === null ? '' : ` (${missing})`
@@ -176,15 +179,16 @@ describe.skipIf(missing !== null)(`the delay before a batch is retried${skipped}
   })
 
   it('ends if home recovered between the last attempt and the first probe', async () => {
-    const { app, remote, proxy } = await shop(false, { ...aMinute, retryBaseMs: 4_000 })
+    useSteppedClock()
+    const { app, remote, proxy } = await shop(false, aMinute)
     proxy.cut()
     const outcome = app.submit(remote, { key: 'a' })
-    for (let attempts = 0; attempts < 2; attempts++) await nextEvent('headrace:retry')
+    await nextEvent('headrace:retry')
+    // Skip the first delay. Without an early end, the second delay would outlast the test's timeout.
+    const secondRetry = nextEvent('headrace:retry')
+    while ((await withTimeout(secondRetry, 2 * homeProbeMs)) === timedOut) freezeFor(aMinute.retryMaxMs)
     proxy.heal()
-    const healedAt = performance.now()
     expect(await outcome).toMatchObject(committed)
-    // Without an early end, the second retry delay would last at least `retryBaseMs`.
-    expect(performance.now() - healedAt).toBeLessThan(4_000)
   })
 
   it('is not shortened while home responds but refuses writes', async () => {
