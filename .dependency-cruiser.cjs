@@ -71,6 +71,9 @@ const forTests = [test, '/test-support/']
  */
 const inFolders = (...names) => `^src/(?:deprecated/)?(?:${names.join('|')})/`
 
+/** Matches the imports of the benchmarks' competitors, which are installed only on demand. */
+const competitors = `^(?:${Object.keys(require('./bench/package.json').devDependencies).join('|')})(?:/|$)`
+
 module.exports = {
   forbidden: [
     ...Object.entries(mayImport).flatMap(([folder, others]) => {
@@ -188,7 +191,14 @@ module.exports = {
       comment: 'An import that leads nowhere fails at run time. examples/beside has packages of its own, which its test installs.',
       severity: 'error',
       from: { pathNot: ['^examples/beside/', '^test/docs/orm-transactions'] },
-      to: { couldNotResolve: true },
+      to: { couldNotResolve: true, pathNot: competitors },
+    },
+    {
+      name: 'competitors-are-for-benches',
+      comment: 'The packages in bench/package.json may be missing. Only the files in bench/tsconfig.json import them, and no test does.',
+      severity: 'error',
+      from: { pathNot: String.raw`^bench/(?:cache|lock|queue)(?!.*\.test\.ts$)` },
+      to: { path: [competitors, '^bench/node_modules/'] },
     },
   ],
   options: {

@@ -17,12 +17,14 @@ beforeAll(() => {
     copyFileSync(path.join(root, 'bench', file), path.join(folder, 'bench', file))
   symlinkSync(path.join(root, 'node_modules'), path.join(folder, 'node_modules'))
   writeFileSync(path.join(folder, 'package.json'), '{"type":"module"}')
+  mkdirSync(path.join(folder, 'bench/node_modules/rival'), { recursive: true })
+  writeFileSync(path.join(folder, 'bench/node_modules/rival/package.json'), '{"version":"1.2.3"}')
   writeFileSync(
     path.join(folder, 'bench/counting.bench.ts'),
     `import { bench, comparison } from './harness.ts'
     console.log('noise of the bench')
     export default bench('counting', {
-      libraries: ['typescript'],
+      libraries: ['typescript', 'rival'],
       comparisons: [
         comparison({
           unit: 'rounds',
@@ -54,7 +56,7 @@ describe('npm run bench', () => {
     expect(Object.keys(printed)).toEqual(['bench', 'environment', 'figures'])
     expect(printed).toMatchObject({
       bench: 'counting',
-      environment: { node: process.version, quick: false, libraries: { typescript: ts.version } },
+      environment: { node: process.version, quick: false, libraries: { typescript: ts.version, rival: '1.2.3' } },
     })
     expect(printed['figures']).toEqual([
       { name: 'counted', value: 2.5, unit: 'rounds', goal: 100, goalIs: 'at least', met: false, median: 2.5, min: 1, max: 4, rounds: 4 },
@@ -67,7 +69,7 @@ describe('npm run bench', () => {
     const { status, stdout } = run('counting', '--quick')
     expect(status).toBe(0)
     expect(stdout).toMatch(/^counted\s+7\s+rounds\s+≥ 100\s+NO\s+7\s+7\s+7\s+1$/m)
-    expect(stdout).toContain(`beside typescript ${ts.version}\n`)
+    expect(stdout).toContain(`beside typescript ${ts.version}, rival 1.2.3\n`)
     expect(stdout).toContain('mean nothing')
   })
 

@@ -10,7 +10,7 @@
  * - 2: The arguments were invalid.
  */
 import { execFileSync } from 'node:child_process'
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import os from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
@@ -75,8 +75,10 @@ function git(...args: string[]): string | null {
   }
 }
 
+/** Returns the installed version of a competitor, or of one of the repository's own packages. */
 function versionOf(library: string): string {
-  const file = new URL(`../node_modules/${library}/package.json`, import.meta.url)
+  const competitor = new URL(`./node_modules/${library}/package.json`, import.meta.url)
+  const file = existsSync(competitor) ? competitor : new URL(`../node_modules/${library}/package.json`, import.meta.url)
   return (JSON.parse(readFileSync(file, 'utf8')) as { readonly version: string }).version
 }
 

@@ -4,8 +4,11 @@
  *
  * `npm run check -- types lint` runs only the named steps. Two steps run at a time, because more steps would only
  * compete for the cores of a small machine.
+ *
+ * The benchmarks that import competitors are type-checked only if the competitors are installed, as they are in CI.
  */
 import { spawn } from 'node:child_process'
+import fs from 'node:fs'
 import path from 'node:path'
 
 const stepsAtOnceMax = 2
@@ -13,12 +16,15 @@ const stepMsMax = 5 * 60_000
 
 const tool = (file, ...args) => [path.join('node_modules', file), ...args]
 
+const hasCompetitors = fs.existsSync('bench/node_modules/.package-lock.json')
+const typedFolders = ['.', 'scripts', 'src/console', ...(hasCompetitors ? ['bench'] : [])]
+
 /** The slow steps come first, so that the short steps can fill the remaining time. */
 const steps = {
   promises: { about: 'promises that nobody awaits', commands: [tool('oxlint/bin/oxlint', '--type-aware')] },
   types: {
-    about: 'types of source, tests, examples, benches and scripts',
-    commands: ['.', 'scripts', 'src/console'].map((folder) => tool('typescript-7/bin/tsc', '-p', `${folder}/tsconfig.json`)),
+    about: `types of source, tests, examples, scripts and benches${hasCompetitors ? '' : ' (except cache, lock and queue: see bench/README.md)'}`,
+    commands: typedFolders.map((folder) => tool('typescript-7/bin/tsc', '-p', `${folder}/tsconfig.json`)),
   },
   unused: { about: 'unused files, exports and packages', commands: [tool('knip/bin/knip.js', '--no-progress')] },
   imports: { about: 'direction of imports', commands: [['scripts/check-imports.mjs']] },

@@ -4,7 +4,10 @@
  * depends only on Node.js, and writes nothing to standard output. As the `prepare` script, it builds the package for an
  * installation from a git URL.
  *
- *   node scripts/setup.mjs [--anew]    --anew removes the old build first
+ *   node scripts/setup.mjs [--anew] [--bench]
+ *
+ *   --anew     removes the old build first
+ *   --bench    also installs the benchmarks' competitors, which are in bench/package.json
  */
 import { spawnSync } from 'node:child_process'
 import fs from 'node:fs'
@@ -32,15 +35,9 @@ if (path.basename(path.dirname(root)) === 'node_modules') buildElsewhere()
 else build()
 
 function build() {
-  // npm writes `node_modules/.package-lock.json` at the end of an installation. Unlike `npm ci`, `npm install` changes only the
-  // packages that differ.
-  if (changedAt('package-lock.json') > changedAt('node_modules/.package-lock.json') || !fs.existsSync(compiler)) {
-    console.error('Installing packages …')
-    // These flags override NODE_ENV and the options of the npm process that started this script. No dependency needs its install
-    // scripts, and our own install script is this file.
-    const here = ['--include=dev', '--global=false', '--dry-run=false', '--ignore-scripts']
-    run('npm', 'install', ...here, '--no-save', '--no-audit', '--no-fund', '--loglevel=error')
-  }
+  if (needsInstall('.') || !fs.existsSync(compiler)) install('.', 'packages')
+  if (process.argv.includes('--bench') && needsInstall('bench')) install('bench', "the benchmarks' competitors")
+  if (fs.existsSync('bench/package.json')) shareWithBenchmarks()
   if (process.argv.includes('--anew')) fs.rmSync('dist', { recursive: true, force: true })
   if (!fs.existsSync('dist')) console.error('Building …')
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
@@ -58,6 +55,42 @@ function build() {
     run(process.execPath, typeCopier)
     run(process.execPath, bundler)
   }
+}
+
+/** Returns true if the folder's lock file is newer than `node_modules/.package-lock.json`, which npm writes at the end of an installation. */
+function needsInstall(folder) {
+  return changedAt(`${folder}/package-lock.json`) > changedAt(`${folder}/node_modules/.package-lock.json`)
+}
+
+/** Installs the packages in the folder's lock file. Unlike `npm ci`, `npm install` changes only the packages that differ. */
+function install(folder, description) {
+  console.error(`Installing ${description} …`)
+  // These flags override NODE_ENV and the options of the npm process that started this script. No dependency needs its install
+  // scripts, and our own install script is this file.
+  const here = ['--include=dev', '--global=false', '--dry-run=false', '--ignore-scripts']
+  const previous = process.cwd()
+  process.chdir(folder)
+  run('npm', 'install', ...here, '--no-save', '--no-audit', '--no-fund', '--loglevel=error')
+  process.chdir(previous)
+}
+
+/**
+ * Makes the files in `bench` load this build, and the same copy of each package as this build. npm undoes both changes
+ * whenever it installs in `bench`, so this function runs every time.
+ */
+function shareWithBenchmarks() {
+  // A package can import itself by name, but `bench` is another package. The link also lets the checks read the benchmarks
+  // while the competitors are not installed.
+  const link = 'bench/node_modules/headrace'
+  if (!fs.existsSync(link)) {
+    fs.mkdirSync(path.dirname(link), { recursive: true })
+    fs.rmSync(link, { force: true })
+    fs.symlinkSync('../..', link, 'junction')
+  }
+  // Some competitors depend on pg. Without their copy, they find ours in the parent folder.
+  const { dependencies, devDependencies } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
+  for (const name of Object.keys({ ...dependencies, ...devDependencies }))
+    fs.rmSync(`bench/node_modules/${name}`, { recursive: true, force: true })
 }
 
 /**
