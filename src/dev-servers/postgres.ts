@@ -55,6 +55,8 @@ export function startPostgres(options: PostgresServerOptions = {}): Promise<Serv
       args: [
         ...['-D', directory, '-p', String(port), '-c', 'listen_addresses=127.0.0.1', '-c', 'unix_socket_directories='],
         ...['-c', `max_prepared_transactions=${maxPreparedTransactions}`, '-c', `max_connections=${maxConnections}`],
+        // By default, a killed server would leave its shared memory in `/dev/shm`.
+        ...['-c', 'dynamic_shared_memory_type=mmap'],
         ...args,
       ],
     }),

@@ -50,13 +50,20 @@ export function makePaths(parent = memoryFolder()): NodePaths {
   }
 }
 
-/** Returns a memory-backed folder, in which file access never waits for a disk. Falls back to the system's temporary folder. */
+/**
+ * Returns a memory-backed folder, in which file access never waits for a disk. Falls back to the system's temporary folder.
+ * The first choice is the service's runtime directory, because systemd deletes that folder even if the node is killed.
+ */
 function memoryFolder(): string {
-  const shared = '/dev/shm'
+  const [runtimeDirectory] = (process.env['RUNTIME_DIRECTORY'] ?? '').split(':')
+  return [runtimeDirectory ?? '', '/dev/shm'].find(isWritable) ?? tmpdir()
+}
+
+function isWritable(folder: string): boolean {
   try {
-    accessSync(shared, constants.W_OK)
-    return shared
+    accessSync(folder, constants.W_OK)
+    return true
   } catch {
-    return tmpdir()
+    return false
   }
 }
