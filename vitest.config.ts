@@ -1,6 +1,11 @@
 /**
- * The Vitest configuration. Files named `*.long.test.ts` contain slow tests, such as crash matrices and simulated power
- * failures. A run without a file or test name filter skips these files.
+ * The Vitest configuration. The name of a test file decides its tier:
+ *
+ *   *.test.ts       `npm test`, which is a run without a mode and without a filter
+ *   *.ci.test.ts    `--mode=ci`, together with the tests of long files that `test/ci-cases.ts` names
+ *   *.long.test.ts  `--mode=all`, together with all other files
+ *
+ * A run with a file or test name filter, and without a mode, selects from all files.
  *
  * In the test process, `headrace` and the subpaths that package.json exports resolve to src. Child processes that tests
  * start resolve the same names to dist/bundle, which is the code that users run. Each process therefore loads only one
@@ -12,7 +17,8 @@ import { relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { configDefaults, defineConfig } from 'vitest/config'
 import { BaseSequencer, DefaultReporter, parseCLI, type TestModule, type TestSpecification } from 'vitest/node'
-import { seedOfRun } from './scripts/commit-seed.ts'
+import { SummaryReporter } from './scripts/summary-reporter.ts'
+import { ciCases, ciPatternOf } from './test/ci-cases.ts'
 
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
@@ -33,57 +39,64 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
 )
 
 const { filter, options } = parseCLI(['vitest', ...process.argv.slice(2)], { allowUnknownOptions: true })
-const namesTests = filter.length > 0 || options.testNamePattern !== undefined
-const isLongRun = filter.join() === '.long.test.ts'
+const tier = options.mode ?? (filter.length > 0 || options.testNamePattern !== undefined ? 'named' : 'quick')
 
-const seed = seedOfRun(here('.'))
-process.env['HEADRACE_SEED'] = String(seed)
+const anywhere = (ending: string): string => `{src,examples,bench,test}/**/*${ending}`
+const isLong = (file: string): boolean => file.endsWith('.long.test.ts')
 
-/** Each of these test files installs a project, which takes minutes. Each commit therefore runs only one of these files. */
-const installs = ['beside', 'dockerfile', 'from-git', 'nestjs', 'new-project'].map((name) => `test/docs/${name}.long.test.ts`)
+function patternOf(file: string): RegExp | undefined {
+  if (options.testNamePattern !== undefined) return new RegExp(options.testNamePattern)
+  return tier === 'ci' && isLong(file) ? ciPatternOf(file) : undefined
+}
 
-/** The files that `npm run test:long` leaves out. The Kafka tests need a newer Node.js, which `npm run test:kafka` provides. */
-const leftOut = isLongRun ? ['test/kafka/**', ...installs.filter((_, index) => index !== seed % installs.length)] : []
+const seed = process.env['HEADRACE_SEED'] || '1'
+const seedMax = 2 ** 31 - 1
+if (!/^\d+$/.test(seed) || Number(seed) > seedMax)
+  throw new Error(`HEADRACE_SEED must be a whole number from 0 to ${seedMax}, but is "${seed}".`)
+
+/** The files that take minutes. If such a file started last, the other worker would be idle meanwhile. */
+const slowest = /^test\/(?:simulation|docs)\/.*\.(?:ci|long)\.test/
 
 /**
- * Runs the tests that install a project first, because they take minutes. The other long files follow in a fixed, mixed order.
- * Vitest would sort them by size, which groups the large files that mostly wait, and the small files that fill the cores.
+ * Runs the files in the same order on every machine, the slowest first. The hash mixes the files that mostly wait with the
+ * files that fill the cores. Also gives each file the pattern that selects its tests.
  */
-class InstallFirst extends BaseSequencer {
+class FixedOrder extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
-    const rank = ({ moduleId }: TestSpecification): number => (installs.some((file) => moduleId.endsWith(file)) ? 0 : 1)
-    const place = ({ moduleId }: TestSpecification): string => hash('sha256', relative(here('.'), moduleId))
-    const mixed = isLongRun ? files.toSorted((a, b) => place(a).localeCompare(place(b))) : await super.sort(files)
-    return mixed.toSorted((a, b) => rank(a) - rank(b))
+    const nameOf = ({ moduleId }: TestSpecification): string => relative(here('.'), moduleId)
+    const place = (name: string): string => `${slowest.test(name) ? 0 : 1}${hash('sha256', name)}`
+    // Vitest accepts no new objects from a sequencer.
+    for (const file of files) Object.assign(file, { testNamePattern: patternOf(nameOf(file)) })
+    return files.toSorted((a, b) => place(nameOf(a)).localeCompare(place(nameOf(b))))
   }
 }
 
-/** Shows the progress in a terminal, but prints only the files that failed. */
+/** Shows the progress in a terminal, but prints only the files that failed. The nightly tier is long, so it prints every file. */
 class FailuresOnly extends DefaultReporter {
   protected override printTestModule(module: TestModule): void {
-    if (module.state() === 'failed') super.printTestModule(module)
+    if (module.state() === 'failed' || tier === 'all') super.printTestModule(module)
   }
 }
 
 export default defineConfig({
   resolve: { alias },
   test: {
-    include: ['{src,examples,bench,scripts,test}/**/*.test.ts'],
-    exclude: [...configDefaults.exclude, ...leftOut, ...(namesTests ? [] : ['**/*.long.test.ts'])],
+    include: tier === 'ci' ? [anywhere('.ci.test.ts'), ...ciCases.map(({ file }) => file).filter(isLong)] : [anywhere('.test.ts')],
+    exclude: [...configDefaults.exclude, ...(tier === 'quick' ? ['**/*.{ci,long}.test.ts'] : [])],
     globalSetup: [
       './test/support/certificate-authorities.ts',
-      './test/support/shared-servers-setup.ts',
-      './test/support/state-folder-setup.ts',
+      './test/support/folders-setup.ts',
+      // The quick tier needs no server.
+      ...(tier === 'quick' ? [] : ['./test/support/shared-servers-setup.ts']),
     ],
     setupFiles: ['./test/support/file-cleanup.ts', './test/support/no-defects.ts', './test/support/seeded-properties.ts'],
-    reporters: [namesTests ? 'default' : new FailuresOnly(), './scripts/summary-reporter.mjs'],
+    reporters: [tier === 'named' ? 'default' : new FailuresOnly(), new SummaryReporter(patternOf)],
     // Load modules only once for all test files of a worker. Otherwise loading takes half of the time of the short tests.
     isolate: false,
-    // Use more workers than a small machine has cores, because many tests only wait for a server or a timeout.
-    maxWorkers: 4,
-    sequence: { sequencer: InstallFirst },
-    // The timeouts are long because the first test that needs RabbitMQ waits for the server to start, and
-    // because three long files share two cores.
+    // More files at once would overload two cores with their nodes and servers, and leases and heartbeats would expire.
+    maxWorkers: 2,
+    sequence: { sequencer: FixedOrder },
+    // The timeouts only end a test that hangs. They are long because the first test that needs RabbitMQ waits for its start.
     testTimeout: 300_000,
     hookTimeout: 300_000,
     expect: { poll: { timeout: 60_000 } },

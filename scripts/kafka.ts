@@ -15,7 +15,7 @@ process.chdir(path.join(import.meta.dirname, '..'))
 const node = nodeForKafka() ?? process.execPath
 const args = process.argv.slice(2)
 const paths = args.some((each) => each.startsWith('test/')) ? [] : ['test/kafka']
-const { status } = spawnSync(node, ['node_modules/vitest/vitest.mjs', 'run', '--maxWorkers=2', ...paths, ...args], {
+const { status } = spawnSync(node, ['node_modules/vitest/vitest.mjs', 'run', ...paths, ...args], {
   stdio: 'inherit',
   env: { ...process.env, PATH: [path.dirname(node), process.env['PATH']].join(path.delimiter) },
 })

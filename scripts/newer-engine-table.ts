@@ -18,7 +18,7 @@ export const newerEngines = {
       'src/databases/mysql',
       'src/lock/mysql',
       'src/owner/failures/attribution',
-      'src/queue/outbox/inbox.test',
+      'src/queue/outbox/inbox.ci',
       'test/compatibility/steps/versions',
     ],
   },
@@ -27,7 +27,11 @@ export const newerEngines = {
     environment: firstOnPath,
     tests: ['src/connections/postgres', 'src/databases/postgres', 'src/queue/postgres', 'src/lock/postgres'],
   },
-  rabbitmq: { spec: 'rabbitmq-server=4', environment: firstOnPath, tests: ['src/queue/rabbitmq'] },
+  rabbitmq: {
+    spec: 'rabbitmq-server=4',
+    environment: firstOnPath,
+    tests: ['engine', 'consumers', 'interop', 'limits'].map((name) => `src/queue/rabbitmq/${name}.`),
+  },
   redis: { spec: 'redis-server=8', environment: firstOnPath, tests: onRedis },
   valkey: { spec: 'valkey-server=9', environment: firstOnPath, tests: onRedis },
 }

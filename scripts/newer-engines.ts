@@ -43,7 +43,8 @@ function test(name: Name): string {
     const prefix = path.join(folder, name)
     const failure = install(spec, prefix)
     if (failure !== null) return `skipped: ${failure}`
-    const env = { ...process.env, ...environment(path.join(prefix, 'bin')) }
+    // More rounds would find nothing that depends on the engine's version.
+    const env = { ...process.env, HEADRACE_CASES: '', ...environment(path.join(prefix, 'bin')) }
     const { status } = spawnSync(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', ...tests], { stdio: 'inherit', env })
     return status === 0 ? 'passed' : 'failed'
   } finally {

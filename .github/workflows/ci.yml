@@ -21,7 +21,7 @@ jobs:
       image: node:${{ matrix.node }}-bookworm
       # Tests mount their own disks. Loop devices created after the container starts appear only in the /dev of the host.
       options: --privileged --volume /dev:/dev
-    timeout-minutes: 55
+    timeout-minutes: 40 # the budget is 30, on two cores
     strategy:
       fail-fast: false
       matrix:

@@ -1,6 +1,6 @@
 import { runInNewContext } from 'node:vm'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { repeatCount } from '../../test/support/sample.ts'
+import { repeatCount } from '../../test/support/tiers.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { createRandom } from '../std/random.ts'
 import { testSeed } from '../testing/random-seed.ts'

@@ -3,8 +3,8 @@
  * connection and an unresponsive connection.
  */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
 import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
+import { everyPair } from '../../test/support/every-pair.ts'
 import { type Server, serverMissing, startMemcached, startRedis } from '../dev-servers/test-support/servers.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
 import { memcachedCache } from './memcached/store.ts'
@@ -82,13 +82,21 @@ function scene({ tiers }: Engine, server: Server | undefined, { run, drops }: Ca
   }
 }
 
+const faultsOf = ({ server }: Engine): Fault[] =>
+  server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+
+const cases = everyPair(
+  Object.entries(engines)
+    .flatMap(([name, engine]) =>
+      Object.entries(calls).flatMap(([what, call]) => faultsOf(engine).map((fault) => ({ name, what, call, fault }))),
+    )
+    // `set` and `invalidateTag` accept no abort signal, so the abort fault does not apply to them.
+    .filter(({ call, fault }) => !(call.drops && fault === 'abort')),
+  ({ name, what, fault }) => [name, what, fault],
+)
+
 for (const [name, engine] of Object.entries(engines)) {
   const missing = engine.server === undefined ? null : serverMissing(engine.server)
-  const faults: Fault[] = engine.server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
-  const cases = Object.entries(calls)
-    .flatMap(([what, call]) => faults.map((fault) => ({ what, call, strike: fault })))
-    // `set` and `invalidateTag` accept no abort signal, so the abort fault does not apply to them.
-    .filter(({ call, strike: fault }) => !(call.drops && fault === 'abort'))
 
   describe.skipIf(missing !== null)(`a cache in ${name}${missing === null ? '' : ` (${missing})`}`, () => {
     let server: Server | undefined
@@ -97,7 +105,7 @@ for (const [name, engine] of Object.entries(engines)) {
     })
     afterAll(() => server?.stop())
 
-    for (const { what, call, strike: fault } of sampled(cases, engine.server === undefined ? 3 : 1))
+    for (const { what, call, fault } of cases.filter((each) => each.name === name))
       it(`${what}, with the fault '${fault}' injected at every step`, { timeout: 900_000 }, async () => {
         await injectAtEveryStep(fault, scene(engine, server, call, fault))
       })

@@ -6,7 +6,6 @@ import { Agent, getGlobalDispatcher, setGlobalDispatcher } from 'undici'
 import { expect, test } from 'vitest'
 import { type Shop, type shop, startShop } from '../../test/http/fixture.ts'
 import { afterTest } from '../../test/support/apps.ts'
-import { sampled } from '../../test/support/sample.ts'
 import { injectAtEveryStep, type CallResult, type Scenario } from '../../test/support/every-step.ts'
 import { type Client, ClientError, createClient } from './index.ts'
 
@@ -68,6 +67,6 @@ const cases = (['command', 'query'] as const).flatMap((kind) =>
   (['abort', 'cut', 'silence'] as const).map((fault) => [kind, fault] as const),
 )
 
-test.each(sampled(cases, 3))('a %s survives the fault %s at every step', async (kind, fault) => {
+test.each(cases)('a %s survives the fault %s at every step', async (kind, fault) => {
   expect(await injectAtEveryStep(fault, sceneOf(await startShop(), kind, fault === 'silence'))).toBeGreaterThan(0)
 })

@@ -1,7 +1,6 @@
 /** Tests a cluster node with a fault injected at every step of a command. The node is either stopped or loses its connection to home. */
 import { describe, expect, test } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
-import { sampled } from '../../test/support/sample.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { injectAtEveryStep, type Scenario } from '../../test/support/every-step.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
@@ -54,7 +53,7 @@ describe.skipIf(missing !== null)(`a node${skipSuffix(missing)}`, () => {
   const cases = (['owns home', 'is a standby'] as const).flatMap((role) =>
     (['close', 'cut'] as const).map((fault) => [role, fault] as const),
   )
-  test.each(sampled(cases, 1))('that %s survives the fault %s at every step', { timeout: 1_800_000 }, async (role, fault) => {
+  test.each(cases)('that %s survives the fault %s at every step', { timeout: 1_800_000 }, async (role, fault) => {
     await injectAtEveryStep(fault, await sceneOf(role))
   })
 })

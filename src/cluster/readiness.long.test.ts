@@ -9,7 +9,6 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../test/crash/disk.ts'
 import { codeOf, createNotesApp, temporaryFolder } from '../../test/support/apps.ts'
-import { sampled } from '../../test/support/sample.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
@@ -42,13 +41,10 @@ async function behindProxy(url: string): Promise<{ readonly proxy: TcpProxy; rea
 const two = async (url: string) =>
   [await startApp(countingApp(url, { nodeName: 'a' })), await startApp(countingApp(url, { nodeName: 'b' }))] as const
 
-const outages = sampled(
-  [
-    ['silent', 'hold'],
-    ['gone', 'cut'],
-  ] as const,
-  1,
-)
+const outages = [
+  ['silent', 'hold'],
+  ['gone', 'cut'],
+] as const
 
 describe.skipIf(missing !== null)('an owner and a standby', () => {
   it.each(outages)('are not ready while home is %s, but still report their status', async (_, fault) => {

@@ -6,11 +6,11 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { retry, isRetryable } from '../std/async/retry.ts'
 import { injectAtEveryStep, type CallResult, type Fault, type Subject } from '../../test/support/every-step.ts'
+import { everyPair } from '../../test/support/every-pair.ts'
 import { type Engine, engines, newGid, titleOf } from './test-support/engines.ts'
 import type { Branch, Participant } from './participant-contract.ts'
 import { sqliteTransactions } from './sqlite/transactions.ts'
@@ -151,9 +151,7 @@ const cases = engines.flatMap((engine) =>
   scenarios
     .filter(({ needsServer = false }) => engine.hasServer || !needsServer)
     .flatMap((scenario) =>
-      scenario.faults
-        .filter((fault) => engine.hasServer || !serverFaults.includes(fault))
-        .map((fault) => ({ engine, play: scenario, strike: fault })),
+      scenario.faults.filter((fault) => engine.hasServer || !serverFaults.includes(fault)).map((fault) => ({ engine, scenario, fault })),
     ),
 )
 
@@ -168,10 +166,7 @@ async function injectFault(engine: Engine, scenario: Scenario, fault: Fault): Pr
   await injectAtEveryStep(fault, { ...(database.port === undefined ? {} : { port: database.port }), open })
 }
 
-const isSlow = ({ strike: fault }: (typeof cases)[number]): boolean => fault === 'silence'
-const quick = cases.filter((each) => !isSlow(each))
-
-for (const { engine, play: scenario, strike: fault } of [...sampled(quick, 4), ...sampled(cases.filter(isSlow), 1)])
+for (const { engine, scenario, fault } of everyPair(cases, ({ engine, scenario, fault }) => [engine.name, scenario.name, fault]))
   it.skipIf(engine.skipReason !== null)(
     titleOf(engine, `${scenario.name} survives '${fault}' at every step`),
     () => injectFault(engine, scenario, fault),

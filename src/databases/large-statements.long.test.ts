@@ -3,7 +3,6 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { errorOf, startForTest, temporaryFolder } from '../../test/support/apps.ts'
-import { sampled } from '../../test/support/sample.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import { accept, command, defineApp, query } from '../index.ts'
@@ -118,31 +117,25 @@ describe('a large statement', () => {
       expect([error.code, error.message]).toEqual(['sql-failed', expect.stringMatching(limit)])
     })
 
-  // Each of these two tests takes many seconds.
-  const slow = sampled(['result', 'upsert'], 1)
-
-  if (slow.includes('result'))
-    it.skipIf(isMissing('postgres'))('postgres: fails alone if its result has a value that is too long for a string', async () => {
-      const read: Read = (database) => database.sql`select repeat(repeat('x', 1000000), 540)`
-      expect(await runBetweenOthers('postgres', read)).toMatchObject({
-        statuses: ['committed', 'failed', 'committed'],
-        message: expect.stringContaining('the limit of Node.js'),
-        rows: 2,
-      })
+  it.skipIf(isMissing('postgres'))('postgres: fails alone if its result has a value that is too long for a string', async () => {
+    const read: Read = (database) => database.sql`select repeat(repeat('x', 1000000), 540)`
+    expect(await runBetweenOthers('postgres', read)).toMatchObject({
+      statuses: ['committed', 'failed', 'committed'],
+      message: expect.stringContaining('the limit of Node.js'),
+      rows: 2,
     })
+  })
 
-  if (slow.includes('upsert'))
-    it.skipIf(isMissing('postgres'))('postgres: upserts 130,000 rows that each need their own statement', async () => {
-      const extraSchema =
-        'create table if not exists score (id int, n int); create unique index if not exists high on score (id) where n > 0'
-      const participant = await (await managedPoolEngines[0]?.createDatabase())?.open({ extraSchema })
-      await participant?.migrate()
-      const branch = await participant?.begin({ gid: newGid(), statementTimeoutMs: timeoutMs })
-      const rows = Array.from({ length: 130_000 }, (_, index) => ({ id: index >> 1, n: 1 }))
-      try {
-        expect(await branch?.database.upsertMany('score', 'id', rows, { add: ['n'] })).toBe(rows.length)
-      } finally {
-        await branch?.abort()
-      }
-    })
+  it.skipIf(isMissing('postgres'))('postgres: upserts 130,000 rows that each need their own statement', async () => {
+    const extraSchema = 'create table if not exists score (id int, n int); create unique index if not exists high on score (id) where n > 0'
+    const participant = await (await managedPoolEngines[0]?.createDatabase())?.open({ extraSchema })
+    await participant?.migrate()
+    const branch = await participant?.begin({ gid: newGid(), statementTimeoutMs: timeoutMs })
+    const rows = Array.from({ length: 130_000 }, (_, index) => ({ id: index >> 1, n: 1 }))
+    try {
+      expect(await branch?.database.upsertMany('score', 'id', rows, { add: ['n'] })).toBe(rows.length)
+    } finally {
+      await branch?.abort()
+    }
+  })
 })

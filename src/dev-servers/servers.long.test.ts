@@ -7,7 +7,6 @@ import { Redis } from 'ioredis'
 import mysql from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
 import {
   type Server,
   type ServerKind,
@@ -66,7 +65,7 @@ const start: Record<ServerKind, () => Promise<Server>> = {
   rabbitmq: startRabbitmq,
 }
 
-for (const kind of sampled(['redis', 'postgres', 'mariadb', 'memcached', 'rabbitmq'] as const, 2)) {
+for (const kind of ['redis', 'postgres', 'mariadb', 'memcached', 'rabbitmq'] as const) {
   const missing = serverMissing(kind)
   describe.skipIf(missing !== null)(`the test server ${kind}${missing === null ? '' : ` (${missing})`}`, () => {
     it('responds, survives a pause, a kill and a restart, and leaves nothing behind', { timeout: 600_000 }, async () => {

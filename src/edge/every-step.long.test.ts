@@ -7,7 +7,6 @@ import { fastify as createFastify } from 'fastify'
 import { expect, test } from 'vitest'
 import { shop } from '../../test/http/fixture.ts'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
-import { sampled } from '../../test/support/sample.ts'
 import type { App } from '../app/contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import { injectAtEveryStep, type Scenario } from '../../test/support/every-step.ts'
@@ -89,7 +88,7 @@ const cases = Object.entries(servers).flatMap(([serverName, open]) =>
   Object.entries(calls).map(([name, call]) => ({ serverName, name, open, call })),
 )
 
-test.for(sampled(cases, 2))('$serverName can be closed at every step of $name', { timeout: 600_000 }, async ({ open, call }) => {
+test.for(cases)('$serverName can be closed at every step of $name', { timeout: 600_000 }, async ({ open, call }) => {
   expect(await injectAtEveryStep('close', sceneOf(open, call))).toBeGreaterThan(0)
 })
 

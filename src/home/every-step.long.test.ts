@@ -4,7 +4,6 @@
  */
 import { describe, expect, test } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
-import { sampled } from '../../test/support/sample.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
@@ -213,7 +212,7 @@ describe.each([
   ['one SQLite file', () => inFiles('left')],
   ['two SQLite files', () => inFiles('left', 'right')],
 ])('home in %s', (_engine, create) => {
-  test.each(sampled(casesOf(Object.keys(scenes), 'close'), 2))('%s survives the fault %s at every step', long, async (name, fault) => {
+  test.each(casesOf(Object.keys(scenes), 'close'))('%s survives the fault %s at every step', long, async (name, fault) => {
     const place = await create()
     await injectAtEveryStep(
       fault,
@@ -226,13 +225,15 @@ const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`home in PostgreSQL${skipSuffix(missing)}`, () => {
   const names = [...Object.keys(scenes), 'a heartbeat']
-  // The faults in which the server stops responding take seconds at each step.
-  const cases = [...sampled(casesOf(names, 'close', 'cut'), 2), ...sampled(casesOf(names, 'silence', 'silence-and-close'), 0)]
-  test.each(cases)('%s survives the fault %s at every step', long, async (name, fault) => {
-    const place = await inPostgres()
-    await injectAtEveryStep(
-      fault,
-      sceneOf(place, fault, (port) => scenes[name]?.(place, port) ?? heartbeatSubject(place, port, fault)),
-    )
-  })
+  test.each(casesOf(names, 'close', 'cut', 'silence', 'silence-and-close'))(
+    '%s survives the fault %s at every step',
+    long,
+    async (name, fault) => {
+      const place = await inPostgres()
+      await injectAtEveryStep(
+        fault,
+        sceneOf(place, fault, (port) => scenes[name]?.(place, port) ?? heartbeatSubject(place, port, fault)),
+      )
+    },
+  )
 })

@@ -1,7 +1,6 @@
 /** Tests the link between an edge and its owner, with a fault injected at every step of a call. */
 import { connect } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
 import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
 import { LinkClient } from './client.ts'
 import type { CommandMessage, Link, Settled } from './contract.ts'
@@ -68,10 +67,8 @@ async function sceneOf(isFirst: boolean): Promise<Scenario> {
 
 const calls = ['the first call', 'a later call'] as const
 const cases = (...faults: Fault[]) => faults.flatMap((fault) => calls.map((call) => [call, fault] as const))
-// The 'silence' cases are slow, because an edge waits five seconds for an unresponsive owner at each step.
-const slow = sampled(cases('silence'), 0)
 
-test.each([...cases('close', 'abort', 'cut', 'silence-and-close'), ...slow])(
+test.each(cases('close', 'abort', 'cut', 'silence', 'silence-and-close'))(
   '%s of an edge survives the fault %s at every step',
   { timeout: 300_000 },
   async (call, fault) => {

@@ -6,11 +6,11 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { detach } from '../std/async/detach.ts'
 import { listen } from '../std/diagnostics.ts'
 import { injectAtEveryStep, type Scenario, type Fault } from '../../test/support/every-step.ts'
+import { everyPair } from '../../test/support/every-pair.ts'
 import { serverMissing, startEtcd, startRedis } from '../dev-servers/test-support/servers.ts'
 import type { LockEngine } from './contract.ts'
 import { etcdLocks } from './etcd/engine.ts'
@@ -109,10 +109,16 @@ function scene(place: Place, other: Locks, call: (typeof calls)[string], fault: 
   }
 }
 
+const cases = everyPair(
+  Object.entries(engines).flatMap(([name, { server }]) => {
+    const faults: Fault[] = server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
+    return Object.entries(calls).flatMap(([what, call]) => faults.map((fault) => ({ name, what, call, fault })))
+  }),
+  ({ name, what, fault }) => [name, what, fault],
+)
+
 for (const [name, { server, start }] of Object.entries(engines)) {
   const missing = server === undefined ? null : serverMissing(server)
-  const faults: Fault[] = server === undefined ? ['close', 'abort'] : ['close', 'abort', 'cut', 'silence', 'silence-and-close']
-  const cases = Object.entries(calls).flatMap(([what, call]) => faults.map((fault) => ({ what, call, strike: fault })))
 
   describe.skipIf(missing !== null)(`locks on ${name}${missing === null ? '' : ` (${missing})`}`, () => {
     let place: Place
@@ -127,7 +133,7 @@ for (const [name, { server, start }] of Object.entries(engines)) {
       await place.stop?.()
     })
 
-    for (const { what, call, strike: fault } of sampled(cases, server === undefined ? 2 : 1))
+    for (const { what, call, fault } of cases.filter((each) => each.name === name))
       it(`${what}, with the fault '${fault}' injected at every step`, { timeout: 900_000 }, async () => {
         await injectAtEveryStep(fault, scene(place, other, call, fault))
       })

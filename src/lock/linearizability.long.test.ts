@@ -5,7 +5,7 @@
  */
 import pg from 'pg'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { repeatCount } from '../../test/support/sample.ts'
+import { repeatCount } from '../../test/support/tiers.ts'
 import { postgresFenceSql } from './postgres/fence.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'

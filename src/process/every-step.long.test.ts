@@ -5,13 +5,13 @@
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { temporaryFolder } from '../../test/support/apps.ts'
-import { sampled, timeoutOfMinutes } from '../../test/support/sample.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite, sqliteQueue } from '../entries/sqlite.ts'
 import { accept, command, defineApp, query } from '../index.ts'
 import { injectAtEveryStep, type CallResult, withCallTimeout, type Scenario, type Fault } from '../../test/support/every-step.ts'
+import { everyPair } from '../../test/support/every-pair.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 
 const schema = 'create table if not exists tally (id text primary key not null, n integer not null)'
@@ -108,20 +108,24 @@ function sceneOf(place: Place, name: keyof typeof calls): Scenario {
 }
 
 const names = Object.keys(calls) as (keyof typeof calls)[]
-const casesOf = (...faults: Fault[]) =>
-  names.flatMap((name) => faults.flatMap((fault) => (name === 'start' && fault === 'abort' ? [] : [[name, fault] as const])))
+const casesOn = (where: string, ...faults: Fault[]) =>
+  names.flatMap((name) => faults.flatMap((fault) => (name === 'start' && fault === 'abort' ? [] : [{ where, name, fault }])))
+const cases = everyPair(
+  [
+    ...casesOn('SQLite', 'close', 'abort'),
+    ...casesOn('SQLite behind a queue', 'close'),
+    ...casesOn('PostgreSQL', 'close', 'abort', 'cut', 'silence', 'silence-and-close'),
+  ],
+  ({ where, name, fault }) => [where, name, fault],
+)
 const missing = serverMissing('postgres')
 
-const timeout = timeoutOfMinutes({ some: 30, all: 60 })
+const timeout = 1_800_000
 
-for (const [where, cases, count] of [
-  ['SQLite', casesOf('close', 'abort'), 2],
-  ['SQLite behind a queue', casesOf('close'), 1],
-  ['PostgreSQL', casesOf('close', 'abort', 'cut', 'silence', 'silence-and-close'), 1],
-] as const) {
+for (const where of Object.keys(places)) {
   const skipped = where === 'PostgreSQL' ? missing : null
   describe.skipIf(skipped !== null)(`an app on ${where}${skipped === null ? '' : ` (${skipped})`}`, { timeout }, () => {
-    test.each(sampled(cases, count))('survives a fault at every step of %s: %s', async (name, fault) => {
+    test.each(cases.filter((each) => each.where === where))('survives a fault at every step of $name: $fault', async ({ name, fault }) => {
       const place = await (places[where] as () => Promise<Place>)()
       const scene = sceneOf(place, name)
       await injectAtEveryStep(

@@ -5,7 +5,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
 import { newDatabase, newVirtualHost } from '../../test/support/shared-servers.ts'
 import { postgresQueue } from '../entries/postgres.ts'
 import { rabbitmqQueue } from '../entries/rabbitmq.ts'
@@ -13,6 +12,7 @@ import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { retry, isRetryable } from '../std/async/retry.ts'
 import { injectAtEveryStep, type Fault } from '../../test/support/every-step.ts'
+import { everyPair } from '../../test/support/every-pair.ts'
 import { serverMissing } from '../dev-servers/test-support/servers.ts'
 import { type QueueEngine, sharedPartition } from './contract.ts'
 import { createQueue, type Queue } from './queue.ts'
@@ -20,8 +20,6 @@ import type { TopicAdmin } from './topic-admin.ts'
 
 interface Engine {
   readonly name: 'postgres' | 'rabbitmq'
-  /** The number of test cases that are sampled for this engine by default. */
-  readonly cases: number
   /** The timeout for tests in which the server stops responding. It must exceed the slowest normal response on a busy machine. */
   readonly silenceMs: number
   newUrl(): Promise<string>
@@ -31,14 +29,12 @@ interface Engine {
 const engines: readonly Engine[] = [
   {
     name: 'postgres',
-    cases: 3,
     silenceMs: 250,
     newUrl: () => newDatabase('postgres'),
     open: (url, timeoutMs) => postgresQueue({ url, timeoutMs }),
   },
   {
     name: 'rabbitmq',
-    cases: 1,
     silenceMs: 1_000,
     newUrl: newVirtualHost,
     open: (url, timeoutMs) => rabbitmqQueue({ url, timeoutMs, connectTimeoutMs: timeoutMs }),
@@ -207,10 +203,13 @@ const scenes: Readonly<Record<string, QueueScene>> = {
 }
 
 const faults: readonly Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
-const cases = Object.entries(scenes).flatMap(([name, scene], index) =>
-  faults
-    .filter((fault) => fault !== 'abort' || scene.hasSignal === true)
-    .map((fault) => ({ name, scene, strike: fault, topic: `t${index}` })),
+const cases = everyPair(
+  Object.entries(scenes).flatMap(([name, scene], index) =>
+    faults
+      .filter((fault) => fault !== 'abort' || scene.hasSignal === true)
+      .flatMap((fault) => engines.map((engine) => ({ engine, name, scene, fault, topic: `t${index}` }))),
+  ),
+  ({ engine, name, fault }) => [engine.name, name, fault],
 )
 
 for (const engine of engines) {
@@ -224,7 +223,7 @@ for (const engine of engines) {
     })
     afterAll(() => direct.close())
 
-    for (const { name, scene, strike: fault, topic } of sampled(cases, engine.cases))
+    for (const { name, scene, fault, topic } of cases.filter((each) => each.engine === engine))
       it(`survives ${fault} at every step of ${name}`, { timeout: 3_600_000 }, async () => {
         const admin = await direct.declare(topic, shape)
         // Only the tests with an unresponsive server need a timeout that is short enough to expire.

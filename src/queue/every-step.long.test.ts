@@ -6,7 +6,6 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import { sampled } from '../../test/support/sample.ts'
 import { sqliteTransactions } from '../databases/sqlite/transactions.ts'
 import { pause } from '../std/async/backoff.ts'
 import { deferred } from '../std/async/deferred.ts'
@@ -209,6 +208,6 @@ const cases: readonly (readonly [string, Fault, Scenario])[] = [
   ['the relay of an outbox', 'close', relaying],
 ]
 
-test.each(sampled(cases, 6))('%s survives %s at every step', async (_, fault, scene) => {
+test.each(cases)('%s survives %s at every step', async (_, fault, scene) => {
   expect(await injectAtEveryStep(fault, scene)).toBeGreaterThan(0)
 })

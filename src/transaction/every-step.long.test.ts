@@ -4,12 +4,13 @@
  */
 import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
-import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipSuffix } from '../../test/support/faulty-databases.ts'
+import { type Engine, isServer, newFile, faultCases, serverDatabase, skipSuffix } from '../../test/support/faulty-databases.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { fieldOf } from '../std/errors/thrown-values.ts'
 import { injectAtEveryStep, type CallResult, type Scenario } from '../../test/support/every-step.ts'
+import { everyPair } from '../../test/support/every-pair.ts'
 import { createCoordinator } from './coordinator/coordinator.ts'
 
 const schema = 'create table if not exists item (id varchar(40) primary key)'
@@ -67,12 +68,12 @@ async function sceneOf(engine: Engine, role: Role): Promise<Scenario> {
   }
 }
 
-const cases = sampledCases((faultCase) =>
+const cases = faultCases.flatMap((faultCase) =>
   (Object.keys(roles) as Role[])
     .filter((role) => !(faultCase.engine === 'sqlite' && role === 'prepared'))
     .map((role) => ({ ...faultCase, role })),
 )
-for (const { engine, role, fault } of cases) {
+for (const { engine, role, fault } of everyPair(cases, Object.values)) {
   const name = `a coordinator survives '${fault}' at every step, with ${engine} ${role}${skipSuffix(engine)}`
   test.skipIf(skipSuffix(engine) !== '')(name, { timeout: 900_000 }, async () => {
     await injectAtEveryStep(fault, await sceneOf(engine, role))

@@ -17,7 +17,6 @@ import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../crash/disk.ts'
 import { type Part, partsOf } from '../process/processes.ts'
 import { afterTest } from '../support/apps.ts'
-import { sampled } from '../support/sample.ts'
 import { type Member, processesOf, type StackOptions, MonitoredStack } from './fixture.ts'
 
 interface ProblemCase {
@@ -272,7 +271,7 @@ const missing = serverMissing('prometheus') ?? serverMissing('postgres')
 const pollOptions = { timeout: 90_000, interval: 250 }
 
 describe.skipIf(missing !== null)(`Prometheus${skipSuffix(missing)}`, () => {
-  for (const { name, expectedAlert, setting, skipReason, begin } of sampled(problemCases, 1)) {
+  for (const { name, expectedAlert, setting, skipReason, begin } of problemCases) {
     const why = skipReason?.() ?? null
     const title =
       expectedAlert === null ? `fires no alert for ${name}` : `fires one alert for ${name}, and resolves the alert when the problem ends`

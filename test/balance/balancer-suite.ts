@@ -19,7 +19,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
   describe(program, () => {
     const missing = serverMissing(program)
 
-    describe.skipIf(missing !== null).concurrent(['in front of nodes', ...(missing === null ? [] : [missing])].join('; '), () => {
+    describe.skipIf(missing !== null)(['in front of nodes', ...(missing === null ? [] : [missing])].join('; '), () => {
       it('sends requests to the nodes that are listed as ready, as the list changes', async () => {
         const nodes = await FakeCluster.start(3)
         const [first, second, third] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0], FakeCluster['all'][0]]
@@ -51,7 +51,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         await poll(async () => (await countResponders(url, 20)).size).toBe(2)
       })
 
-      it.sequential('distributes requests according to the weights of the nodes', async () => {
+      it('distributes requests according to the weights of the nodes', async () => {
         const nodes = await FakeCluster.start(2)
         const [first, second] = nodes.all as [FakeCluster['all'][0], FakeCluster['all'][0]]
         const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'round-robin', weights: { [first.address]: 3 } })
@@ -60,7 +60,7 @@ export function describeBalancer(program: 'haproxy' | 'nginx'): void {
         expect((responders.get(first.address) ?? 0) / (responders.get(second.address) ?? 1)).toBeCloseTo(3, 0)
       })
 
-      it.sequential('routes equal header values to the same node, and requests without the header to all nodes', async () => {
+      it('routes equal header values to the same node, and requests without the header to all nodes', async () => {
         const nodes = await FakeCluster.start(3)
         const { url } = await startTestBalancer({ program, nodes: urls(nodes), algorithm: 'hash:X-Tenant' })
         // Use the node that handles most of the requests. HAProxy picks another node if the usual node seems to exceed its share

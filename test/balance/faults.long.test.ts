@@ -2,16 +2,11 @@
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { repeatCount, sampled } from '../support/sample.ts'
 import { Fleet, Load, timeoutMs } from './fleet.ts'
 
-const balancers = [
-  { program: 'haproxy', restarts: repeatCount({ some: 2, all: 20 }) },
-  // nginx gets fewer restarts, because it needs seconds to apply each change of the node list.
-  { program: 'nginx', restarts: repeatCount({ some: 2, all: 5 }) },
-] as const
+const restarts = 2
 
-describe.each(sampled(balancers, 1))('behind $program', ({ program, restarts }) => {
+describe.each(['haproxy', 'nginx'] as const)('behind %s', (program) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
   /** Asserts that every request received an outcome, and that every command was applied exactly once. */

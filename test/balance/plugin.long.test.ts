@@ -61,7 +61,7 @@ const listResponders = async (url: string): Promise<string[]> => [...(await coun
 const listed = async ({ operations }: Pick<Inside, 'operations'>): Promise<unknown> =>
   (await get(`${operations}/admin/nodes`)).body['nodes']
 
-describe.concurrent.each(['haproxy', 'nginx'] as const)('%s', (program) => {
+describe.each(['haproxy', 'nginx'] as const)('%s', (program) => {
   const missing = serverMissing(program) ?? serverMissing('postgres')
 
   it.skipIf(missing !== null)(

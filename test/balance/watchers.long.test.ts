@@ -25,7 +25,7 @@ async function startCluster(program: 'haproxy' | 'nginx', count: number) {
 for (const program of ['haproxy', 'nginx'] as const) {
   const missing = serverMissing(program)
 
-  describe.skipIf(missing !== null).concurrent(`watchers behind ${program}${skipSuffix(missing)}`, () => {
+  describe.skipIf(missing !== null)(`watchers behind ${program}${skipSuffix(missing)}`, () => {
     it('do not push other requests to the node with the fewest streams', async () => {
       const { first, url } = await startCluster(program, 2)
       const watchers = await watch(url, 40)

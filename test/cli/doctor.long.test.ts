@@ -67,7 +67,7 @@ function cause(node: Node, check: string, found: RegExp): Promise<Finding> {
 const noPostgres = serverMissing('postgres')
 const noMariadb = serverMissing('mariadb')
 
-describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPostgres)}`, () => {
+describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, () => {
   test('a standby names the session that locks a row, the owner logs start and end, and a dead node is reported', async (t) => {
     const url = await migrated('postgres')
     const owner = await started(t, url)
@@ -144,7 +144,7 @@ describe.skipIf(noPostgres !== null).concurrent(`on PostgreSQL${skipSuffix(noPos
   })
 })
 
-describe.skipIf(noMariadb !== null).concurrent(`on MariaDB${skipSuffix(noMariadb)}`, () => {
+describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, () => {
   test('names the session that may hold a row lock, or the privilege that is needed to find the session', async (t) => {
     const url = await migrated('mariadb')
     const root = await createConnection(url)
@@ -166,7 +166,7 @@ describe.skipIf(noMariadb !== null).concurrent(`on MariaDB${skipSuffix(noMariadb
   })
 })
 
-test.concurrent('a node without the doctor route is examined through its other routes, and is not reported as healthy', async (t) => {
+test('a node without the doctor route is examined through its other routes, and is not reported as healthy', async (t) => {
   const node = await started(t, '', {}, social)
   let lacks = /^\/admin\/doctor/
   const older = createServer(({ url = '' }, response) => {

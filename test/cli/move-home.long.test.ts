@@ -13,9 +13,9 @@ import { newFolder, rowsIn } from '../../src/home/sqlite/test-support/homes.ts'
 import { moveCrashPointNames } from '../../src/std/crash-point.ts'
 import type { Doubt } from '../../src/transaction/coordinator/in-doubt.ts'
 import { expectDataIntact, loadStoredApp, type StoredApp, startStoredApp } from '../compatibility/apps/stored.ts'
+import { releasesSince } from '../compatibility/releases.ts'
 import { collectEvents } from '../support/apps.ts'
 import { refusingAddress } from '../support/refusing-address.ts'
-import { sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { onPostgres, runAppKilledAt } from './databases.ts'
 import { headrace, onlyDocument, startNode, temporaryFolder } from './headrace.ts'
@@ -65,7 +65,7 @@ describe.skipIf(missing !== null)(`a home that moves to PostgreSQL${missing === 
     await expectDataIntact(data)
   })
 
-  test.for(sampled(['0.2.0', '0.3.0'] as const, 1))('has all data of release %s, and is found without home', async (release) => {
+  test.for(releasesSince('0.2.0'))('has all data of release %s, and is found without home', async (release) => {
     const data = await loadStoredApp(release, 'servers')
     const { STOCK = '' } = data.environment
     const moved = await migrate(
@@ -90,8 +90,7 @@ describe.skipIf(missing !== null)(`a home that moves to PostgreSQL${missing === 
     expect(backup.stderr).toContain('has moved to PostgreSQL.')
   })
 
-  const points = ['recovery.between-branches', ...moveCrashPointNames]
-  test.for([...new Set(['move.after-close', ...sampled(points, 1)])])(
+  test.for(['recovery.between-branches', ...moveCrashPointNames])(
     'is in one place after a kill at %s, and a second run finishes',
     async (point) => {
       const data = await loadStoredApp('0.3.0', 'servers')

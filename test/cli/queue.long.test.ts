@@ -102,7 +102,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
   })
 
   for (const [name, { url, open }] of Object.entries(engines)) {
-    it.concurrent(`lists, peeks, redrives in order and purges on ${name}`, ({ expect }) =>
+    it(`lists, peeks, redrives in order and purges on ${name}`, ({ expect }) =>
       withQueue(open, async (queue) => {
         await queue.declare('orders', { partitions: 4, groups: ['billing', 'mail'] })
         const ids = Array.from({ length: 20 }, (_, index) => `order-${index}`)

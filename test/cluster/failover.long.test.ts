@@ -4,7 +4,6 @@ import { type Server, startPostgres } from '../../src/dev-servers/test-support/s
 import { skipSuffix } from '../crash/disk.ts'
 import { type Engine, preparedIn, readServer, serversMissing } from '../crash/servers.ts'
 import { onFinished, poll } from '../support/concurrent.ts'
-import { sampled } from '../support/sample.ts'
 import { type Group, groupForTest, type LogLine } from './group.ts'
 
 interface Case {
@@ -25,19 +24,12 @@ async function handOver(group: Group): Promise<void> {
   await group.drain(name, false)
 }
 
-const homeCases: readonly Case[] = (['mariadb', 'postgres'] as const).flatMap((ledger): Case[] => [
-  { title: 'many batches', ledger, commands: 100 },
-  { title: 'only the last batch', ledger, commands: 1 },
-  { title: 'a few batches, and the owner dies too', ledger, commands: 3, killsOwner: true },
-  { title: 'a takeover, and the batches after it', ledger, commands: 3, before: handOver },
-])
-
-const ledgerCases: readonly Case[] = [
-  { title: 'many batches', ledger: 'postgres', commands: 100 },
-  { title: 'only the last batch', ledger: 'postgres', commands: 1 },
-  { title: 'a few batches, and the owner dies too', ledger: 'postgres', commands: 3, killsOwner: true },
-  { title: 'a takeover, and the batches after it', ledger: 'postgres', commands: 3, before: handOver },
+const homeCases: readonly Case[] = [
+  { title: 'only the last batch, and the owner dies too', ledger: 'mariadb', commands: 1, killsOwner: true },
+  { title: 'a takeover, and many batches after it', ledger: 'mariadb', commands: 100, before: handOver },
 ]
+
+const ledgerCases: readonly Case[] = [{ title: 'a takeover, and the batches after it', ledger: 'postgres', commands: 3, before: handOver }]
 
 const numberFrom = async ({ url }: Server, sql: string): Promise<number> => Number((await readServer<{ n: unknown }>(url, sql))[0]?.n)
 
@@ -96,9 +88,7 @@ const covers =
 describe.skipIf(serversMissing !== null)(
   `after a failover to a lagging standby, the app goes on, and the log names the lost batches and the database that is ahead${skipSuffix(serversMissing)}`,
   () => {
-    const losers = sampled(['home', 'ledger'] as const, 1)
-
-    for (const each of losers.includes('home') ? sampled(homeCases, 1) : []) {
+    for (const each of homeCases) {
       it(`if home loses ${each.title} (${each.ledger})`, async () => {
         const { group, first } = await failOver('home', each)
         await poll(() => noticesWithAhead(group, 'ledger')).not.toEqual([])
@@ -112,7 +102,7 @@ describe.skipIf(serversMissing !== null)(
       })
     }
 
-    for (const each of losers.includes('ledger') ? sampled(ledgerCases, 1) : []) {
+    for (const each of ledgerCases) {
       it(`if the other server loses ${each.title}`, async () => {
         const { group, first } = await failOver('ledger', each)
         await poll(() => noticesWithAhead(group, 'counters')).not.toEqual([])

@@ -3,7 +3,6 @@ import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../crash/disk.ts'
 import { readServer, serversMissing } from '../crash/servers.ts'
 import { onFinished, poll } from '../support/concurrent.ts'
-import { repeatCount, sampled } from '../support/sample.ts'
 import { pause } from './callers.ts'
 import { type Group, type GroupNode, groupForTest } from './group.ts'
 import { atMoment } from './moments.ts'
@@ -63,12 +62,12 @@ function watchReadiness(group: Group): ReadonlySet<string> {
 }
 
 describe.skipIf(serversMissing !== null)(`three nodes with two databases${skipSuffix(serversMissing)}`, () => {
-  it.each(sampled(['mariadb', 'postgres'] as const, 1))(
+  it.each(['mariadb', 'postgres'] as const)(
     'leave nothing in doubt and equal sums when both servers end all connections every 200 ms (%s)',
     async (ledger) => {
       // On a busy machine, only the probe fits between two faults. The command then seems to end its own session, which costs retries.
       const group = await groupForTest({ ledger, environments: new Array(3).fill({ RETRIES: '1000' }) })
-      const seconds = repeatCount({ some: 10, all: 60 })
+      const seconds = 10
       const ended: number[] = []
       const keepEnding = async (url: string): Promise<void> => {
         let sessions = 0

@@ -1,16 +1,17 @@
 /**
  * Verifies that the checks of the cluster tests detect the bugs that they are meant to detect. Each bug is deliberately
- * injected into a copy of the build.
+ * injected into a copy of the build. CI runs the same scenarios on the real build, in `faults.long.test.ts` and
+ * `two-phase.long.test.ts`. The last two bugs are also planted in the simulation, whose pinned histories find them.
  */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from '../crash/planted.ts'
 import { bundledMain } from '../support/planted-build.ts'
-import { serversMissing } from '../crash/servers.ts'
+import { type Engine, serversMissing } from '../crash/servers.ts'
 import { delayPhase2AcrossTakeover, delayPhase2AndReadLater } from './delayed-phase-two.ts'
 import { type Group, groupForTest } from './group.ts'
+import { hitThreeOwners } from './one-database-faults.ts'
 import { hitOwner, loseDecisionResponse } from './owner-faults.ts'
 
 const missing = serverMissing('postgres')
@@ -31,10 +32,10 @@ const faults: readonly Fault[] = [
   },
 ]
 
-describe.skipIf(missing !== null)(`the cluster checks detect an injected bug in which${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
-  it.each(sampled(faults, 1))('$fault', async ({ fault, finding }) => {
+describe.skipIf(missing !== null)(`the cluster checks detect an injected bug in which${skipSuffix(missing)}`, () => {
+  it.each(faults)('$fault', async ({ fault, finding }) => {
     const nodes = await groupForTest({ main: bundledMain(planted(fault, onTestFinished)) })
-    await nodes.write(async () => {})
+    await nodes.write(() => hitThreeOwners(nodes))
     expect(await nodes.faults()).toContainEqual(expect.stringMatching(finding))
   })
 })
@@ -43,11 +44,11 @@ const underLoad = (inject: (group: Group) => Promise<void>) => (group: Group) =>
 const staleInLedger = /^stale read of both-0 from ledger: /
 const missingInLedger = /^in ledger: .* was answered with \d+, and is undefined$/
 
-const twoDatabaseFaults: readonly (Fault & { readonly scenario: (group: Group) => Promise<void> })[] = [
-  { fault: 'a fenced owner rolls back its prepared branches', scenario: underLoad(loseDecisionResponse), finding: missingInLedger },
+const twoDatabaseFaults: readonly (Fault & { readonly ledger?: Engine; readonly scenario: (group: Group) => Promise<void> })[] = [
   {
-    fault: 'home commits without the decision',
-    scenario: underLoad((group) => hitOwner(group, 'is frozen', { step: 'phase 2', side: 'before' })),
+    fault: 'a fenced owner rolls back its prepared branches',
+    ledger: 'postgres',
+    scenario: underLoad(loseDecisionResponse),
     finding: missingInLedger,
   },
   {
@@ -62,9 +63,9 @@ const twoDatabaseFaults: readonly (Fault & { readonly scenario: (group: Group) =
 describe.skipIf(serversMissing !== null)(
   `with two databases, the checks detect an injected bug in which${skipSuffix(serversMissing)}`,
   () => {
-    for (const { fault, scenario, finding } of sampled(twoDatabaseFaults, 1)) {
+    for (const { fault, ledger = 'mariadb', scenario, finding } of twoDatabaseFaults) {
       it(fault, async () => {
-        const group = await groupForTest({ ledger: 'mariadb', main: bundledMain(planted(fault, onTestFinished)) })
+        const group = await groupForTest({ ledger, main: bundledMain(planted(fault, onTestFinished)) })
         await scenario(group)
         expect(await group.faults()).toContainEqual(expect.stringMatching(finding))
       })

@@ -3,21 +3,14 @@ import { expect, it, onTestFinished } from 'vitest'
 import { ownerCrashPointNames } from '../../src/std/crash-point.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { sampled } from '../support/sample.ts'
 import { Group } from './group.ts'
 
 const missing = serverMissing('postgres')
 
-/** The crash points inside a batch. An owner process is killed in its twentieth batch. */
-const batchPoints = ['apply.before-load', 'apply.before-commit', 'commit.before-decision', 'commit.after-decision', 'acknowledge.before']
-const points = [...batchPoints.map((name) => `${name}:20`), ...ownerCrashPointNames.map((name) => `${name}:2`)]
-/**
- * Each crash point is used once on each of the two nodes. The offset pairs most crash points in a batch with a crash
- * point in a handover of home.
- */
-const pairs = points.map((first, index) => [first, points[(index + batchPoints.length) % points.length] as string] as const)
+/** Each of two nodes has one crash point. The simulation kills owners at all other moments. */
+const pairs = [ownerCrashPointNames.slice(0, 2), ownerCrashPointNames.slice(2)].map((names) => names.map((name) => `${name}:2`))
 
-it.skipIf(missing !== null).each(sampled(pairs, 1))(
+it.skipIf(missing !== null).each(pairs)(
   `every command is applied exactly once when two nodes crash at %s and %s${skipSuffix(missing)}`,
   { timeout: 180_000 },
   async (...deaths) => {

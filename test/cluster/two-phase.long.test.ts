@@ -1,11 +1,12 @@
 /**
- * The crash matrix for an app with two databases on three nodes. Each fault of `owner-faults.ts` hits the owner at each
- * moment of `moments.ts`, while callers write and read through all nodes.
+ * Faults of the owner of an app with two databases on three nodes. The faults of `owner-faults.ts` hit the owner at the
+ * moments of `moments.ts`, while callers write and read through all nodes. The simulation has all combinations for
+ * PostgreSQL, so most cases here use MariaDB.
  */
 import { afterAll, describe, expect, it } from 'vitest'
 import { skipSuffix } from '../crash/disk.ts'
-import { type Engine, serversMissing } from '../crash/servers.ts'
-import { sampledRarely } from '../support/sample.ts'
+import { serversMissing } from '../crash/servers.ts'
+import { everyPair } from '../support/every-pair.ts'
 import { Group, stopGroup } from './group.ts'
 import { atMoment, type Moment, moments } from './moments.ts'
 import { endFault, hitOwner, loseDecisionResponse, type OwnerFaultName, ownerFaults, untilResolved } from './owner-faults.ts'
@@ -17,14 +18,20 @@ interface Case {
 
 const nameOf = ({ side, step }: Moment): string => `${side} ${step === 'phase 2' ? step : `the ${step}`}`
 
-const lostResponse = 'the response to a decision is lost, and the owner is replaced before its branch is resolved'
+const lostResponse: Case = {
+  title: 'the response to a decision is lost, and the owner is replaced before its branch is resolved',
+  run: loseDecisionResponse,
+}
 
-const ownerCases: readonly Case[] = [
-  { title: lostResponse, run: loseDecisionResponse },
-  ...(Object.keys(ownerFaults) as OwnerFaultName[]).flatMap((fault) =>
-    moments.map((moment): Case => ({ title: `the owner ${fault} ${nameOf(moment)}`, run: (group) => hitOwner(group, fault, moment) })),
-  ),
-]
+const ownerCase = (fault: OwnerFaultName, moment: Moment): Case => ({
+  title: `the owner ${fault} ${nameOf(moment)}`,
+  run: (group) => hitOwner(group, fault, moment),
+})
+
+/** Each fault and each moment occurs at least once. */
+const ownerCases = (Object.keys(ownerFaults) as OwnerFaultName[]).map((fault, index) =>
+  ownerCase(fault, moments[index % moments.length] as Moment),
+)
 
 /** Kills the owner at the first moment, and hits the next owner at the second moment, while it resolves the branch. */
 async function hitRecovery(group: Group, first: Moment, fault: OwnerFaultName, second: Moment): Promise<void> {
@@ -44,34 +51,31 @@ const leavingPrepared: readonly Moment[] = [
   { step: 'decision', side: 'after' },
 ]
 
-const recoveryCases = leavingPrepared.flatMap((first) =>
-  (['is killed', 'is frozen'] as const).flatMap((fault) =>
-    moments
-      .filter(({ step }) => step !== 'prepare')
-      .map(
-        (second): Case => ({
-          title: `the owner is killed ${nameOf(first)}, and the next owner ${fault} ${second.side} it ${second.step === 'decision' ? 'looks up the decision' : 'ends the branch'}`,
-          run: (group) => hitRecovery(group, first, fault, second),
-        }),
-      ),
+const recoveryCases = everyPair(
+  leavingPrepared.flatMap((first) =>
+    (['is killed', 'is frozen'] as const).flatMap((fault) =>
+      moments.filter(({ step }) => step !== 'prepare').map((second) => ({ first, fault, second })),
+    ),
   ),
+  ({ first, fault, second }) => [first.step, fault, second.step, second.side],
+).map(
+  ({ first, fault, second }): Case => ({
+    title: `the owner is killed ${nameOf(first)}, and the next owner ${fault} ${second.side} it ${second.step === 'decision' ? 'looks up the decision' : 'ends the branch'}`,
+    run: (group) => hitRecovery(group, first, fault, second),
+  }),
 )
 
-/** The cases that run on every commit. In each case, the old owner is alive and does not know what the next owner has done. */
-const fixed: Readonly<Record<Engine, readonly string[]>> = {
-  mariadb: ['the owner is frozen after the prepare', 'the owner loses its connections to the other server before phase 2'],
-  postgres: [lostResponse],
-}
+/** CI runs these cases. In each, the old owner is alive and does not know what the next owner has done. */
+const inCi = [
+  ownerCase('is frozen', { step: 'prepare', side: 'after' }),
+  ownerCase('loses its connections to the other server', { step: 'phase 2', side: 'before' }),
+]
+const others = [...ownerCases, ...recoveryCases].filter(({ title }) => inCi.every((each) => each.title !== title))
 
-for (const [ledger, engines] of [
-  ['mariadb', 'PostgreSQL and MariaDB'],
-  ['postgres', 'two PostgreSQL servers'],
+for (const [ledger, engines, cases] of [
+  ['mariadb', 'PostgreSQL and MariaDB', [...inCi, ...others]],
+  ['postgres', 'two PostgreSQL servers', [lostResponse]],
 ] as const) {
-  const isFixed = ({ title }: Case): boolean => fixed[ledger].includes(title)
-  const others = ownerCases.filter((each) => !isFixed(each))
-  // Reverse the cases for one engine, so that the same seed selects other cases for it.
-  const sample = (cases: readonly Case[]): readonly Case[] => sampledRarely(ledger === 'mariadb' ? cases : cases.toReversed())
-
   describe.skipIf(serversMissing !== null)(
     `three nodes apply every batch to ${engines} or to neither, when${skipSuffix(serversMissing)}`,
     () => {
@@ -83,7 +87,7 @@ for (const [ledger, engines] of [
       }
       afterAll(stop)
 
-      for (const each of [...ownerCases.filter(isFixed), ...sample([...others, ...recoveryCases])]) {
+      for (const each of cases) {
         it(each.title, async ({ onTestFailed }) => {
           onTestFailed(stop)
           shared ??= Group.start({ ledger })

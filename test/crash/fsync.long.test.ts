@@ -11,7 +11,6 @@ import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
-import { sampled } from '../support/sample.ts'
 import { skipSuffix, whyNoStrace } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
@@ -78,7 +77,7 @@ describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
     return copy
   }
 
-  test.for([3, ...sampled([1, 2, 5, 9], 1)])(
+  test.for([1, 2, 3, 5, 9])(
     'under load (call %i) stops the node immediately, and each acknowledged command is applied exactly once',
     async (after) => {
       const folder = temporaryFolder(onTestFinished)
@@ -113,7 +112,7 @@ describe.skipIf(why !== null)(`an fsync that fails${skipSuffix(why)}`, () => {
     await goesOn(dataDir, load)
   })
 
-  test.for(sampled([1, 2, 8], 1))('during a graceful shutdown (call %i) loses no command', async (after) => {
+  test.for([1, 2, 8])('during a graceful shutdown (call %i) loses no command', async (after) => {
     const folder = temporaryFolder(onTestFinished)
     const [dataDir, record] = [copied(folder), join(folder, 'record')]
     const load = oneByOne()

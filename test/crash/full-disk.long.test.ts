@@ -3,7 +3,6 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
-import { sampled } from '../support/sample.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from './disk.ts'
 import { Load } from './load.ts'
 import { AppProcess } from './process.ts'
@@ -26,7 +25,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
     { leave: 64, batch: 1, enqueued: 0.2, poisoned: 0 },
     { leave: 256, batch: 512, enqueued: 1, poisoned: 0 },
   ]
-  test.for(sampled(loads, 1))(
+  test.for(loads)(
     'causes refusals but no lost or partial writes, until space is freed: $leave KiB left, batches of $batch, $enqueued enqueued, $poisoned poisoned',
     async ({ leave, batch, enqueued, poisoned }, { onTestFinished }) => {
       const folder = smallDisk(diskBytes, onTestFinished)

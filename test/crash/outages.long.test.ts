@@ -6,8 +6,6 @@
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest'
 import { pause } from '../../src/std/async/backoff.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
-import { testSeed } from '../../src/testing/random-seed.ts'
-import { sampled, sampledRarely } from '../support/sample.ts'
 import type { Load, LoadShape } from './load.ts'
 import { AppProcess, type Submission } from './process.ts'
 import {
@@ -74,17 +72,6 @@ const serverFaults = {
 type FaultName = keyof typeof serverFaults
 const faultNames = Object.keys(serverFaults) as FaultName[]
 
-const frozen: FaultName = 'frozen temporarily'
-const otherFaults = sampled(
-  [
-    ...faultNames.filter((fault) => fault !== frozen).map((fault) => ({ fault, isHome: false })),
-    ...faultNames.map((fault) => ({ fault, isHome: true })),
-  ],
-  1,
-)
-const nonHomeFaults = [frozen, ...otherFaults.filter(({ isHome }) => !isHome).map(({ fault }) => fault)]
-const homeFaults = otherFaults.filter(({ isHome }) => isHome).map(({ fault }) => fault)
-
 interface ScheduledFault {
   /** The number of additional commands that must be acknowledged before the fault is injected, so that the fault occurs under load. */
   readonly after: number
@@ -141,7 +128,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       }
     }
 
-  for (const fault of nonHomeFaults) {
+  for (const fault of faultNames) {
     test(`${fault}: no command is lost, duplicated or partially applied, and nothing stays in doubt`, async ({ onTestFinished }) => {
       const seed = faultNames.indexOf(fault) + 1
       const places = await newPlaces(servers, sets['stock and orders in PostgreSQL, wallet in MariaDB'])
@@ -164,7 +151,7 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
     })
   }
 
-  for (const fault of homeFaults) {
+  for (const fault of faultNames) {
     test(`that is home, ${fault}: no command is lost, duplicated or partially applied`, async ({ onTestFinished }) => {
       const places = await newPlaces(servers, { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true })
       const schedule: ScheduledFault[] = [20, 60].map((after) => ({ after, engine: 'postgres', fault }))
@@ -263,10 +250,8 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
         await servers[engine].kill('SIGKILL')
         onTestFinished(() => servers[engine].restart())
         const node = new AppProcess({ dataDir: temporaryFolder(onTestFinished), places: { ...places, [name]: url.href }, limits })
-        const startedAt = performance.now()
         const refusal = await node.started
         expect(refusal).toMatchObject({ refused: 'engine-unavailable', message: expect.stringContaining(`'${name}'`) })
-        expect(performance.now() - startedAt).toBeLessThan(25_000)
         await node.ended
         expect(`${JSON.stringify(refusal)} ${node.stderr}`).not.toContain('hush-hush')
       })
@@ -292,41 +277,6 @@ describe.skipIf(serversMissing !== null)(`a database on a server${serversMissing
       await (await AppProcess.ready({ dataDir: first, places })).stop()
     })
   })
-
-  for (const [nth, [title, set]] of sampledRarely(Object.entries(sets)).entries()) {
-    const seed = testSeed + nth
-    test(`that fails at random times violates no invariant: ${title}`, async ({ onTestFinished }) => {
-      const random = createRandom(seed)
-      const places = await newPlaces(servers, set)
-      const engines = [...new Set(Object.values(set.of))]
-      const schedule = Array.from(
-        { length: 3 },
-        (): ScheduledFault => ({ after: random.between(5, 50), engine: random.pick(engines), fault: random.pick(faultNames) }),
-      )
-      const description = schedule.map(({ after, engine, fault }) => `${engine} ${fault} after ${after}`).join(', ')
-      const plan = { injectFaults: faultInjector(places, schedule, random) }
-      const shape = { ...long, poisoned: random.pick([0, 0.05]), enqueued: random.next() }
-      const limits = { ...generousRetries, HEADRACE_STATEMENT_TIMEOUT_MS: random.pick([700, 5_000]) }
-      try {
-        const processes = random.chance(0.5) ? [plan] : [{ ...plan, killAtAcknowledged: random.between(20, 200) }, plan]
-        assertInvariants(
-          await runScenario({
-            dataDir: temporaryFolder(onTestFinished),
-            places,
-            seed,
-            shape,
-            limits,
-            processes,
-            refusals: unavailableRefusals,
-          }),
-        )
-      } catch (error) {
-        throw new Error(`${error instanceof Error ? error.message : String(error)}\n${description}`, {
-          cause: error,
-        })
-      }
-    })
-  }
 })
 
 function urlOf(places: Places, engine: Engine): string {

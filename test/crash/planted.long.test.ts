@@ -1,103 +1,21 @@
 /**
  * Checks that the crash tests detect the bugs that they are meant to detect. Each bug is planted in a copy of the
- * build, which then runs the shortest scenario that exposes the bug.
+ * build, which then runs a scenario that CI runs on the real build: in `kills.test.ts`, `takeover.long.test.ts` or
+ * `power.long.test.ts`.
  */
 import { unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { skipSuffix, Disk, whyNoPowerCut } from './disk.ts'
-import type { LoadShape } from './load.ts'
-import { sampled } from '../support/sample.ts'
-import { type FaultName, planted } from './planted.ts'
-import { powerCuts } from './power-cuts.ts'
-import { AppProcess, type CrashPlace, type Submission } from './process.ts'
-import { runScenario } from './scenario.ts'
+import { pinnedKills, violationsOf } from './pinned-kills.ts'
+import { planted } from './planted.ts'
+import { runPowerCuts } from './power-cuts.ts'
+import { AppProcess, type Submission } from './process.ts'
 import { readRows } from './home.ts'
 import { temporaryFolder } from './world.ts'
 
-const direct: LoadShape = { senders: 8, commandsPerSender: 8, enqueued: 0, poisoned: 0 }
-
-interface Fault {
-  readonly fault: FaultName
-  readonly shape: LoadShape
-  readonly limits?: Readonly<Record<string, number>>
-  readonly crashAt: CrashPlace
-  /** The pattern that one of the reported invariant violations must match. */
-  readonly finding: RegExp
-}
-
-const faults: readonly Fault[] = [
-  {
-    fault: 'an outcome is sent before home has committed',
-    shape: direct,
-    crashAt: { name: 'commit.before-decision', visit: 3 },
-    finding: /^1 acknowledged is durable: .* was answered, and the process left nothing of it/,
-  },
-  {
-    fault: 'a command is acknowledged before home persists it',
-    // Send more commands than fit in memory, so that they can reach the disk only by being appended to the queue in home.
-    shape: { senders: 40, commandsPerSender: 3, enqueued: 1, poisoned: 0 },
-    limits: { HEADRACE_MEMORY_COMMANDS_MAX: 16, HEADRACE_BATCH_COMMANDS_MAX: 4 },
-    crashAt: { name: 'append.before-commit', visit: 2 },
-    finding: /^1 acknowledged is durable: .* was said to be safe, and the process left nothing of it/,
-  },
-  {
-    fault: 'a command that has an outcome is applied again',
-    shape: direct,
-    crashAt: { name: 'acknowledge.before', visit: 2 },
-    finding: /^2 once, all or none: .* took effect \d+ times/,
-  },
-  {
-    fault: 'the other files are committed before home has decided',
-    shape: direct,
-    crashAt: { name: 'commit.before-decision', visit: 3 },
-    finding: /^2 once, all or none: the node does not start again: data-diverged/,
-  },
-  {
-    fault: 'the redo log is not applied at startup',
-    shape: direct,
-    crashAt: { name: 'commit.after-decision', visit: 3 },
-    finding: /^2 once, all or none: /,
-  },
-  {
-    fault: 'outcomes are stored in a separate commit',
-    shape: direct,
-    crashAt: { name: 'commit.after-files', visit: 2 },
-    finding: /^2 once, all or none: .* took effect (\d+ times|and has no outcome)/,
-  },
-]
-
-describe('the invariant checks', () => {
-  test.for(sampled(faults, 2))(
-    'detect a planted bug: $fault',
-    async ({ fault, finding, shape, limits = {}, crashAt }, { onTestFinished }) => {
-      const dist = planted(fault, onTestFinished)
-      const { broken } = await runScenario({
-        dataDir: temporaryFolder(onTestFinished),
-        dist,
-        seed: 1,
-        shape,
-        limits,
-        processes: [{ crashAt }],
-      })
-      expect(broken).toContainEqual(expect.stringMatching(finding))
-    },
-  )
-
-  test('report nothing when no bug is planted', async ({ onTestFinished }) => {
-    const dist = planted(null, onTestFinished)
-    for (const { shape, limits = {}, crashAt } of faults.slice(0, 2)) {
-      const { broken } = await runScenario({
-        dataDir: temporaryFolder(onTestFinished),
-        dist,
-        seed: 1,
-        shape,
-        limits,
-        processes: [{ crashAt }],
-      })
-      expect(broken).toEqual([])
-    }
-  })
+test.for(pinnedKills)('the invariant checks detect a planted bug: $fault', async (kill) => {
+  expect(await violationsOf(kill, planted(kill.fault, onTestFinished))).toContainEqual(expect.stringMatching(kill.finding))
 })
 
 function buy(id: string): Submission {
@@ -131,8 +49,9 @@ const why = whyNoPowerCut()
 describe.skipIf(why !== null)(`a simulated power cut exposes${skipSuffix(why)}`, () => {
   test('a home that commits without fsync', async ({ onTestFinished }) => {
     const dist = planted('home commits without fsync', onTestFinished)
-    const shape = { senders: 16, commandsPerSender: 60, enqueued: 0.5, poisoned: 0 }
-    const { broken } = await runScenario({ ...powerCuts(1, new Disk(onTestFinished), [{ killAtAcknowledged: 150 }]), shape, dist })
-    expect(broken).toContainEqual(expect.stringMatching(/^1 acknowledged is durable: .* the process left nothing of it/))
+    // This is the first story of `power.long.test.ts` with the seed of CI.
+    const { broken } = await runPowerCuts(2, new Disk(onTestFinished), dist)
+    // The power cut takes commits from home, or the whole file.
+    expect(broken).toContainEqual(expect.stringMatching(/^1 acknowledged is durable: |does not start again: data-diverged/))
   })
 })

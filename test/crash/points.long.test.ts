@@ -5,7 +5,6 @@
 import { describe, expect, test } from 'vitest'
 import type { CrashPointName } from '../../src/std/crash-point.ts'
 import { crashPointNames } from '../../src/std/crash-point.ts'
-import { sampled } from '../support/sample.ts'
 import type { LoadShape } from './load.ts'
 import { type ProcessPlan, assertInvariants, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
@@ -71,15 +70,8 @@ test('every crash point has at least one test case', () => {
   for (const name of crashPointNames) expect(cases.filter((each) => each.name === name).length, name).toBeGreaterThan(0)
 })
 
-/** The case that runs on every commit. At its crash point, one file contains the batch and another file does not. */
-const fixed = cases.filter(({ name, visit, mode }) => name === 'commit.between-files' && visit === 2 && mode === 'direct')
-const othersAt = (point: CrashPointName) => cases.filter((each) => each.name === point && !fixed.includes(each))
-
-/** The sample includes at least one case for every crash point. */
-const selectedCases = [...fixed, ...crashPointNames.flatMap((point) => sampled(othersAt(point), 1))]
-
-describe.concurrent('no command is lost, duplicated or partially applied when the process is killed at a crash point', () => {
-  test.for(selectedCases)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {
+describe('no command is lost, duplicated or partially applied when the process is killed at a crash point', () => {
+  test.for(cases)('$name, visit $visit, $mode', async ({ name, visit, mode }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     assertInvariants(await runScenario({ dataDir, seed: visit, ...modes[mode], processes: plansToReach(name, visit) }))
   })

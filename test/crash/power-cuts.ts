@@ -2,19 +2,21 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { pause } from '../../src/std/async/backoff.ts'
+import { createRandom } from '../../src/std/random.ts'
 import type { Disk } from './disk.ts'
 import type { AppProcess } from './process.ts'
-import type { ProcessPlan, Scenario } from './scenario.ts'
+import { type ProcessPlan, type Scenario, runScenario } from './scenario.ts'
+import { builtDist } from './world.ts'
 
 /**
  * Specifies when the power fails: after a number of acknowledgements, or during the first startup. `startingMs` counts
  * from the creation of the data directory, so the power fails while the node is setting up its files, however slowly
  * the node loads.
  */
-export type Cut = { readonly killAtAcknowledged: number } | { readonly startingMs: number }
+type Cut = { readonly killAtAcknowledged: number } | { readonly startingMs: number }
 
 /** Returns a scenario that starts one process for each entry of `cuts`, and ends each of these processes with a power cut. */
-export function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<Scenario, 'dataDir' | 'seed' | 'processes' | 'refusals'> {
+function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<Scenario, 'dataDir' | 'seed' | 'processes' | 'refusals'> {
   const dataDir = join(disk.folder, 'data')
   const processes = cuts.map(
     (cut): ProcessPlan => ({
@@ -41,4 +43,26 @@ export function powerCuts(seed: number, disk: Disk, cuts: readonly Cut[]): Pick<
 async function intoStart(process: AppProcess, dataDir: string, ms: number): Promise<void> {
   while (!existsSync(dataDir) && process.exit === null) await pause(1)
   await Promise.race([pause(ms), process.started])
+}
+
+const cutsPerStory = 3
+/**
+ * The latest time of the first power cut, which occurs while the node creates its files. The other cuts occur while the
+ * node applies commands.
+ */
+const startingMsMax = 100
+const acknowledgedMax = 120
+
+/** Runs a random load on a build, and cuts the power several times. */
+export function runPowerCuts(seed: number, disk: Disk, dist = builtDist) {
+  const random = createRandom(seed)
+  const cuts = Array.from({ length: cutsPerStory }, (_, index) =>
+    index === 0 ? { startingMs: random.int(startingMsMax) } : { killAtAcknowledged: 1 + random.int(acknowledgedMax) },
+  )
+  return runScenario({
+    dist,
+    ...powerCuts(seed, disk, cuts),
+    shape: { senders: random.between(8, 32), commandsPerSender: 40, enqueued: random.next(), poisoned: random.pick([0, 0, 0.03]) },
+    limits: { HEADRACE_BATCH_COMMANDS_MAX: random.pick([1, 4, 512]) },
+  })
 }

@@ -4,16 +4,15 @@
  * detect bugs that are planted in a copy of the build.
  */
 import { join } from 'node:path'
-import { beforeAll, describe, expect, test } from 'vitest'
+import { beforeAll, describe, expect, onTestFinished, test } from 'vitest'
 import { type CrashPointName, type QueueCrashPointName, queueCrashPointNames } from '../../src/std/crash-point.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { sampled, sampledRarely } from '../support/sample.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import type { LoadShape } from './load.ts'
 import { type FaultName, planted } from './planted.ts'
 import type { CrashPlace } from './process.ts'
 import { assertInvariants, runScenario } from './scenario.ts'
-import { temporaryFolder } from './world.ts'
+import { builtDist, temporaryFolder } from './world.ts'
 
 type Point = CrashPointName | QueueCrashPointName
 
@@ -50,11 +49,9 @@ const scenario = (mode: ModeName, deaths: readonly CrashPlace[]) => ({
 
 let stories = 0
 
-describe.concurrent('no command from a queue is lost, duplicated or partially applied when the process is killed at a crash point', () => {
-  const inFile = points.flatMap((name, index) =>
-    modeNames.filter((_, at) => at !== index % modeNames.length).map((mode) => ({ name, mode })),
-  )
-  test.for(sampled(inFile, 2))('in a SQLite file, killed at $name, $mode', async ({ name, mode }, { onTestFinished }) => {
+describe('no command from a queue is lost, duplicated or partially applied when the process is killed at a crash point', () => {
+  const inFile = points.map((name, index) => ({ name, mode: modeNames[index % modeNames.length] as ModeName }))
+  test.for(inFile)('in a SQLite file, killed at $name, $mode', async ({ name, mode }, { onTestFinished }) => {
     const dataDir = temporaryFolder(onTestFinished)
     const deaths = [
       { name, visit: 1 },
@@ -73,7 +70,7 @@ describe.concurrent('no command from a queue is lost, duplicated or partially ap
 
       // 'queue.before-acknowledge' lies between the commit and the acknowledgement, so the queue server redelivers a command that
       // was already applied.
-      test.for(['queue.before-acknowledge', ...sampledRarely(['queue.delivered', 'commit.after-decision'] as const)] as const)(
+      test.for(['queue.before-acknowledge', 'queue.delivered', 'commit.after-decision'] as const)(
         '%s',
         async (name, { onTestFinished }) => {
           stories += 1
@@ -106,18 +103,21 @@ const faults: readonly {
   },
 ]
 
-describe.concurrent('the invariant checks detect a planted bug:', () => {
-  test.for(sampled(faults, 1))('$fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
+describe('the invariant checks', () => {
+  async function findViolations(dist: string, crashAt: CrashPlace): Promise<readonly string[]> {
     const dataDir = temporaryFolder(onTestFinished)
-    const dist = planted(fault, onTestFinished)
     const queue = { url: join(dataDir, 'queue.sqlite'), app: 'crash' }
-    const { broken } = await runScenario({
-      dataDir,
-      dist,
-      queue,
-      ...scenario('enqueued', [crashAt]),
-      processes: [{ crashAt, maySurvive: true }],
+    const processes = [{ crashAt, maySurvive: true }]
+    return (await runScenario({ dataDir, dist, queue, ...scenario('enqueued', [crashAt]), processes })).broken
+  }
+
+  describe('report nothing on the real build', () => {
+    test.for(faults)('killed at $crashAt.name', async ({ crashAt }) => {
+      expect(await findViolations(builtDist, crashAt)).toEqual([])
     })
-    expect(broken).toContainEqual(expect.stringMatching(finding))
+  })
+
+  test.for(faults)('detect a planted bug: $fault', async ({ fault, crashAt, finding }) => {
+    expect(await findViolations(planted(fault, onTestFinished), crashAt)).toContainEqual(expect.stringMatching(finding))
   })
 })

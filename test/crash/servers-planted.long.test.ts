@@ -1,15 +1,14 @@
 /**
- * Checks that the crash scenarios with database servers detect the bugs that they are meant to detect. Each bug is
- * planted in a copy of the build. Some bugs are invisible to every scenario, because another safeguard masks them.
+ * The crash scenarios with database servers that detect planted bugs. CI runs them on the real build. The nightly tier
+ * also plants each bug in a copy of the build. Some bugs are invisible to every scenario, because another safeguard masks them.
  * `src/home/servers/two-phase-batch.test.ts` plants those bugs by name instead.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { sampled } from '../support/sample.ts'
 import { type FaultName, planted } from './planted.ts'
 import type { CrashPlace } from './process.ts'
 import { newPlaces, type Servers, serversMissing, startServers, stopServers } from './servers.ts'
 import { runScenario } from './scenario.ts'
-import { temporaryFolder } from './world.ts'
+import { builtDist, temporaryFolder } from './world.ts'
 
 interface Fault {
   readonly fault: FaultName
@@ -80,14 +79,16 @@ describe.skipIf(serversMissing !== null)(
       ).broken
     }
 
-    test.for(sampled(faults, 1))('detect a planted bug: $fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
+    test.for(faults)('detect a planted bug: $fault', async ({ fault, crashAt, finding }, { onTestFinished }) => {
       expect(await findViolations(planted(fault, onTestFinished), crashAt, onTestFinished)).toContainEqual(expect.stringMatching(finding))
     })
 
-    test('report nothing when no bug is planted', async ({ onTestFinished }) => {
-      expect(await findViolations(planted(null, onTestFinished), { name: 'transaction.after-decision', visit: 1 }, onTestFinished)).toEqual(
-        [],
-      )
+    const crashes = new Map(faults.map(({ crashAt }) => [crashAt.name, crashAt]))
+
+    describe('report nothing on the real build', () => {
+      test.for([...crashes.values()])('killed at $name', async (crashAt, { onTestFinished }) => {
+        expect(await findViolations(builtDist, crashAt, onTestFinished)).toEqual([])
+      })
     })
   },
 )

@@ -1,26 +1,20 @@
 /**
- * Runs the crash scenarios of `points.long.test.ts` with databases on servers, for each kind of database combination.
- * The process is killed at every crash point of a transaction, and the next process is killed at every crash point of
- * recovery.
+ * Runs the crash scenarios of `points.long.test.ts` with databases on servers. The process is killed at every crash point
+ * of a transaction, and the next process is killed at every crash point of recovery. The simulation has the other
+ * combinations of PostgreSQL servers and files.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { type TransactionCrashPointName, transactionCrashPointNames } from '../../src/std/crash-point.ts'
-import { skipSuffix } from './disk.ts'
 import type { LoadShape } from './load.ts'
 import type { CrashPlace } from './process.ts'
 import { type DatabaseSet, newPlaces, type Servers, serversMissing, startServers, stopServers } from './servers.ts'
-import { sampled } from '../support/sample.ts'
 import { assertInvariants, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
 const sets = {
-  'stock and orders in PostgreSQL, wallet in MariaDB': { of: { stock: 'postgres', orders: 'postgres', wallet: 'mariadb' }, shared: true },
-  'one in PostgreSQL, one a file, one in MariaDB': { of: { stock: 'postgres', wallet: 'mariadb' } },
-  'one in PostgreSQL, two files': { of: { orders: 'postgres' } },
-  'one in MariaDB, two files': { of: { stock: 'mariadb' } },
-  'all in PostgreSQL': { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' } },
-  'all in one PostgreSQL database, which is home': { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true },
   'all in MariaDB': { of: { stock: 'mariadb', orders: 'mariadb', wallet: 'mariadb' }, shared: true },
+  'one in PostgreSQL, one a file, one in MariaDB': { of: { stock: 'postgres', wallet: 'mariadb' } },
+  'all in one PostgreSQL database, which is home': { of: { stock: 'postgres', orders: 'postgres', wallet: 'postgres' }, shared: true },
 } as const satisfies Record<string, DatabaseSet>
 
 type SetName = keyof typeof sets
@@ -93,7 +87,7 @@ const spread = ['direct', 'enqueued', 'poisoned'] as const
  * Has a case for each database combination and crash point. The first process is killed when it first reaches the
  * point, the second during recovery, and the third when it reaches the point for the third time.
  */
-const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set, index) => {
+const cases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set, index) => {
   if (set === homeSet)
     return ofServerHome.flatMap((name) => {
       const deaths = [1, 1, 5].map((visit) => ({ name, visit }))
@@ -115,20 +109,9 @@ const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set,
   ]
 })
 
-/**
- * Selects the case that runs on every commit. At its crash point, one database has committed the batch and another
- * database has only prepared it.
- */
-const isFixed = ({ set, deaths }: Case): boolean =>
-  set === 'one in PostgreSQL, one a file, one in MariaDB' && deaths[0]?.name === 'transaction.between-commits'
-const others = allCases.filter((each) => !isFixed(each))
-const cases = [...allCases.filter(isFixed), ...sampled(others, 2)]
-
 function caseOf(set: SetName, mode: ModeName, deaths: readonly CrashPlace[]): Case {
   return { title: `${set}: ${deaths.map(({ name, visit }) => `${name}:${visit}`).join(', ')} (${mode})`, set, mode, deaths }
 }
-
-const visited = new Set<Point>()
 
 describe.skipIf(serversMissing !== null)(`databases on servers${serversMissing === null ? '' : ` (${serversMissing})`}`, () => {
   let servers: Servers
@@ -137,7 +120,7 @@ describe.skipIf(serversMissing !== null)(`databases on servers${serversMissing =
   })
   afterAll(() => stopServers(servers))
 
-  describe.concurrent('a process killed at a crash point leaves no command lost, duplicated, partially applied or in doubt', () => {
+  describe('a process killed at a crash point leaves no command lost, duplicated, partially applied or in doubt', () => {
     for (const { title, set, mode, deaths } of cases) {
       test(title, async ({ onTestFinished }) => {
         const places = await newPlaces(servers, sets[set])
@@ -145,13 +128,12 @@ describe.skipIf(serversMissing !== null)(`databases on servers${serversMissing =
         assertInvariants(
           await runScenario({ dataDir: temporaryFolder(onTestFinished), places, seed: deaths.length, ...modes[mode], processes }),
         )
-        for (const { name } of deaths) visited.add(name)
       })
     }
   })
 
-  const sampleOnly = cases.length < allCases.length ? 'skipped: a sample of the cases ran' : null
-  test.skipIf(sampleOnly !== null)(`every crash point of transactions and recovery was reached${skipSuffix(sampleOnly)}`, () => {
-    expect([...visited].filter((name) => /^(transaction|recovery)\./.test(name)).sort()).toEqual([...transactionCrashPointNames].sort())
+  test('the cases include every crash point of transactions and recovery', () => {
+    const points = cases.flatMap(({ deaths }) => deaths.map(({ name }) => name))
+    expect(points).toEqual(expect.arrayContaining([...transactionCrashPointNames]))
   })
 })

@@ -9,7 +9,7 @@ import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { createQueue } from '../../src/queue/index.ts'
 import { createRandom } from '../../src/std/random.ts'
 import { testSeed as seed } from '../../src/testing/random-seed.ts'
-import { placesOf, startExample } from './nodes.ts'
+import { places, startExample } from './nodes.ts'
 
 const rooms = ['kitchen', 'garden', 'roof']
 const people = Array.from({ length: 8 }, (_, n) => `person-${n}`)
@@ -22,7 +22,7 @@ interface Message {
   readonly text: string
 }
 
-describe.each(placesOf('chat'))('the chat example on $engine, with $nodes node(s)$because', (place) => {
+describe.each(places)('the chat example on $engine, with $nodes node(s)$because', (place) => {
   it.skipIf(place.because !== '')("stores all messages in order, and counts each user's unread messages", async () => {
     const chat = await startExample('chat', 'chat', place)
     expect(await chat.send('ann', 'message.post', 'early', { room: 'roof', text: 'hi' })).toMatchObject({ code: 'not-a-member' })

@@ -5,7 +5,6 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { flashSale, get, headrace, onlyDocument, post, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
-import { sampled } from '../support/sample.ts'
 import { type Sale, sell } from './sale.ts'
 
 const folder = temporaryFolder()
@@ -53,22 +52,17 @@ describe('headrace demo flash-sale', () => {
     await expect(get(`${url}/livez`)).rejects.toThrow()
   })
 
-  it.each(
-    sampled(
-      [
-        ['does not charge some orders', 'wallets.add(', 'if (position % 50 !== 0) wallets.add(', 'halfWritten'],
-        [
-          'writes an order twice',
-          'orders.insert(',
-          'for (let left = position % 50 === 0 ? 2 : 1; left > 0; left--) orders.insert(',
-          'duplicated',
-        ],
-        ['omits an order row', 'orders.insert(', 'if (position % 50 !== 0) orders.insert(', 'lost'],
-        ['sells more than its stock', 'if (item.remaining < quantity) return', 'if (item.remaining < quantity - 1) return', 'oversold'],
-      ],
-      1,
-    ),
-  )('reports a failure with exit code 1 for an app that %s', async (_name, from, to, figure) => {
+  it.each([
+    ['does not charge some orders', 'wallets.add(', 'if (position % 50 !== 0) wallets.add(', 'halfWritten'],
+    [
+      'writes an order twice',
+      'orders.insert(',
+      'for (let left = position % 50 === 0 ? 2 : 1; left > 0; left--) orders.insert(',
+      'duplicated',
+    ],
+    ['omits an order row', 'orders.insert(', 'if (position % 50 !== 0) orders.insert(', 'lost'],
+    ['sells more than its stock', 'if (item.remaining < quantity) return', 'if (item.remaining < quantity - 1) return', 'oversold'],
+  ])('reports a failure with exit code 1 for an app that %s', async (_name, from, to, figure) => {
     const ended = await sell('--kill', '0', '--data', join(folder.path, figure), '--app', brokenApp(figure, from, to))
     expect(ended.code).toBe(1)
     const sale = onlyDocument<Sale & Record<string, number>>(ended)

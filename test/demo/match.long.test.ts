@@ -1,4 +1,4 @@
 import { playOn } from './matches.ts'
-import { placesOf } from './nodes.ts'
+import { places } from './nodes.ts'
 
-playOn(...placesOf('match'))
+playOn(...places)

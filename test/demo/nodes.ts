@@ -10,7 +10,6 @@ import { onPostgres } from '../cli/databases.ts'
 import { headrace, post, startNode } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { rowsOf, temporaryFolder } from '../support/apps.ts'
-import { sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 
 export interface Place {
@@ -22,17 +21,11 @@ export interface Place {
 
 const missing = serverMissing('postgres')
 
-const onThreeNodes = sampled(['chat', 'match'] as const, 1)
-
-/**
- * Returns the setups on which an example is tested. Every example runs on SQLite on every commit. Only a sample of the
- * examples also runs on three nodes with PostgreSQL.
- */
-export function placesOf(example: 'chat' | 'match'): Place[] {
-  const places: Place[] = [{ engine: 'SQLite', nodes: 1, because: '' }]
-  if (onThreeNodes.includes(example)) places.push({ engine: 'PostgreSQL', nodes: 3, because: skipSuffix(missing) })
-  return places
-}
+/** The setups on which an example is tested. */
+export const places: readonly Place[] = [
+  { engine: 'SQLite', nodes: 1, because: '' },
+  { engine: 'PostgreSQL', nodes: 3, because: skipSuffix(missing) },
+]
 
 export interface Example {
   /** The location of the app's queues: the URL of the PostgreSQL database, or the folder with the SQLite files. */

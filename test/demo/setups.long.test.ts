@@ -6,7 +6,6 @@ import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { sampledRarely } from '../support/sample.ts'
 import { type Sale, sell } from './sale.ts'
 
 interface Setup {
@@ -20,53 +19,13 @@ interface Setup {
   readonly partitions?: number
 }
 
-const fixed: Setup = {
-  title: 'through a queue in PostgreSQL, while the node and PostgreSQL are killed',
-  flags: '--queue postgres --kill 1 --kill-queue 1',
-  needs: ['postgres'],
-  figures: { kills: 1, queueKills: 1 },
-}
-
-const onDatabases = (databases: string, kills: number, databaseKills: number): Setup => ({
-  title: `over ${databases}, while the node is killed ${kills} times and the databases ${databaseKills} times`,
-  flags: `--databases ${databases} --kill ${kills} --kill-databases ${databaseKills}`,
-  needs: ['postgres', 'mariadb'],
-  figures: { kills, databaseKills },
-  check: 'nothing left in doubt',
-})
-
-const onThreeNodes = (databases: string): Setup => ({
-  title: `on three nodes over ${databases}, while nodes and both database servers are killed`,
-  flags: `--nodes 3 --orders 3000 --databases ${databases} --kill 3 --kill-databases 2`,
-  needs: ['postgres', 'mariadb'],
-  figures: { nodes: 3, kills: 3, ownersKilled: 2, databaseKills: 2 },
-  check: 'nothing left in doubt',
-})
-
-const rollingRestart = (databases: readonly ('postgres' | 'mariadb')[], balancer?: 'haproxy' | 'nginx'): Setup => ({
-  title: `on three nodes over ${databases.join()} behind ${balancer ?? 'no balancer'}, while each node is restarted`,
-  flags: `--nodes 3 --orders 3000 --databases ${databases.join()} --kill 0 --rolling-restart${balancer === undefined ? '' : ` --balancer ${balancer}`}`,
-  needs: balancer === undefined ? databases : [...databases, balancer],
-  figures: { restarted: 3 },
-  check: 'no request failed in a restart',
-})
-
-const inPartitions = (title: string, flags: string, figures: Setup['figures']): Setup => ({
-  title: `in four partitions that share the wallets, ${title}`,
-  flags: `--partitions 4 ${flags}`,
-  needs: ['postgres'],
-  figures,
-  partitions: 4,
-})
-
-const killedPartitions = inPartitions('while their nodes are killed', '--nodes 3 --kill 3', { nodes: 3, kills: 3, ownersKilled: 3 })
-
-const others: readonly Setup[] = [
+/** Each setup tests flags of the demo. The crash tests have the combinations of faults and databases. */
+const setups: readonly Setup[] = [
   {
-    title: 'through a queue in SQLite, while the node is killed',
-    flags: '--queue sqlite --kill 2',
-    needs: [],
-    figures: { kills: 2, queueKills: 0 },
+    title: 'through a queue in PostgreSQL, while the node and PostgreSQL are killed',
+    flags: '--queue postgres --kill 1 --kill-queue 1',
+    needs: ['postgres'],
+    figures: { kills: 1, queueKills: 1 },
   },
   {
     title: 'through RabbitMQ, while the node and RabbitMQ are killed',
@@ -74,28 +33,28 @@ const others: readonly Setup[] = [
     needs: ['rabbitmq'],
     figures: { kills: 1, queueKills: 1 },
   },
-  onDatabases('postgres,mariadb', 2, 3),
-  onDatabases('postgres,sqlite', 2, 1),
-  onDatabases('mariadb', 1, 1),
-  onDatabases('sqlite,postgres,mariadb', 1, 2),
   {
-    title: 'on three nodes, while the owner and other nodes are killed',
-    flags: '--nodes 3 --orders 3000 --databases postgres --kill 3',
-    needs: ['postgres'],
-    figures: { nodes: 3, kills: 3, ownersKilled: 2 },
+    title: 'on three nodes over PostgreSQL and MariaDB, while nodes and both database servers are killed',
+    flags: '--nodes 3 --orders 3000 --databases postgres,mariadb --kill 3 --kill-databases 2',
+    needs: ['postgres', 'mariadb'],
+    figures: { nodes: 3, kills: 3, ownersKilled: 2, databaseKills: 2 },
+    check: 'nothing left in doubt',
   },
-  onThreeNodes('postgres,mariadb'),
-  onThreeNodes('postgres,postgres'),
-  onThreeNodes('mariadb,postgres'),
-  inPartitions('while the only node and PostgreSQL are killed', '--kill 1 --kill-databases 1', { kills: 1, databaseKills: 1 }),
-  inPartitions('while each node is restarted', '--nodes 3 --kill 0 --rolling-restart', { restarted: 3 }),
-  rollingRestart(['postgres']),
-  rollingRestart(['postgres'], 'haproxy'),
-  rollingRestart(['postgres'], 'nginx'),
-  rollingRestart(['postgres', 'mariadb'], 'haproxy'),
+  {
+    title: 'on three nodes behind HAProxy, while each node is restarted',
+    flags: '--nodes 3 --orders 3000 --databases postgres --kill 0 --rolling-restart --balancer haproxy',
+    needs: ['postgres', 'haproxy'],
+    figures: { restarted: 3 },
+    check: 'no request failed in a restart',
+  },
+  {
+    title: 'in four partitions that share the wallets, while the only node and PostgreSQL are killed',
+    flags: '--partitions 4 --kill 1 --kill-databases 1',
+    needs: ['postgres'],
+    figures: { kills: 1, databaseKills: 1 },
+    partitions: 4,
+  },
 ]
-
-const setups = [fixed, ...sampledRarely([killedPartitions, ...others])]
 
 // Use a long timeout, because a killed server restarts slowly on a busy machine.
 describe('the flash sale passes its consistency checks', { timeout: 300_000 }, () => {

@@ -10,7 +10,7 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
 import { testSeed as seed } from '../../src/testing/random-seed.ts'
-import { repeatCount } from '../support/sample.ts'
+import { repeatCount } from '../support/tiers.ts'
 
 const skus = ['hot', 'warm', 'cold']
 const initial = 2_000

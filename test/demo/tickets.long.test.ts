@@ -7,7 +7,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { get, main, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { root } from '../structure/tree.ts'
 import { temporaryFolder } from '../support/apps.ts'
-import { repeatCount } from '../support/sample.ts'
+import { repeatCount } from '../support/tiers.ts'
 
 const example = join(root, 'examples/tickets')
 const buyers = repeatCount({ some: 300, all: 2000 })

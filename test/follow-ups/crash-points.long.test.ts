@@ -10,7 +10,6 @@ import { describe, expect, test } from 'vitest'
 import { performCrashPointNames } from '../../src/std/crash-point.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
-import { sampled } from '../support/sample.ts'
 import { type Layout, layoutMissing, layouts, World } from './world.ts'
 
 const program = fileURLToPath(new URL('sell-one-seat.mjs', import.meta.url))
@@ -90,20 +89,12 @@ async function sell(world: World, point = ''): Promise<string> {
 }
 
 const names = Object.keys(layouts) as Layout[]
-const casesOf = (crashesOf: (layout: Layout) => readonly Crash[], among: readonly Layout[]) =>
-  among.flatMap((layout) => crashesOf(layout).map((crash) => ({ layout, ...crash })))
+const casesOf = (crashesOf: (layout: Layout) => readonly Crash[]) =>
+  names.flatMap((layout) => crashesOf(layout).map((crash) => ({ layout, ...crash })))
 
-/** The crashes around the call run on one SQLite file on every commit. */
-const cases = [
-  ...casesOf(() => performCrashes, names.slice(0, 1)),
-  ...sampled(
-    casesOf(() => performCrashes, names.slice(1)),
-    2,
-  ),
-  ...names.flatMap((layout) => sampled(casesOf(commitCrashes, [layout]), 1)),
-]
+const cases = [...casesOf(() => performCrashes), ...casesOf(commitCrashes)]
 
-describe.concurrent('run is applied once, and the service sees one id, when the process is killed', () => {
+describe('run is applied once, and the service sees one id, when the process is killed', () => {
   for (const { layout, title, points, calls } of cases) {
     const missing = layoutMissing(layout)
     test.skipIf(missing !== null)(`${title}, on ${layout}${skipSuffix(missing)}`, async () => {

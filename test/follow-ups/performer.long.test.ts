@@ -3,14 +3,13 @@ import { describe, expect, test } from 'vitest'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest } from '../support/apps.ts'
 import { poll } from '../support/concurrent.ts'
-import { sampled } from '../support/sample.ts'
 import { appliedJobs, deadLettersOf, isRunning, type Job, ownersOf, performersOf, sendJobs } from './nodes.ts'
 import { World } from './world.ts'
 
 const call = (name: string): Job => ({ command: 'job.call', name })
 const never = (): Promise<never> => deferred<never>().promise
 
-describe.concurrent('under headrace start', () => {
+describe('under headrace start', () => {
   test('perform runs in a child of the owner, and its queries see the commit that sent it', async () => {
     const world = await World.create('jobs', 'one SQLite file')
     const node = await world.startNode()
@@ -28,7 +27,7 @@ describe.concurrent('under headrace start', () => {
     { fault: 'fill the memory', command: 'job.call', code: 'perform-died' },
   ] as const
 
-  test.for([...faults.slice(0, 1), ...sampled(faults.slice(1), 1)])(
+  test.for(faults)(
     'a faulty perform becomes a dead letter, and harms no command and no other call: $fault',
     async ({ fault, command, code }) => {
       const world = await World.create('jobs', 'one SQLite file')
@@ -90,29 +89,26 @@ describe.concurrent('under headrace start', () => {
     { end: 'the node is killed', part: 'node', signal: 'SIGKILL' },
   ] as const
 
-  test.for([...ends.slice(0, 1), ...sampled(ends.slice(1), 1)])(
-    'a performer in an endless loop ends when $end, and the next owner repeats the call',
-    async ({ part, signal }) => {
-      const world = await World.create('jobs', 'one SQLite file')
-      const node = await world.startNode()
-      world.respond = () => ({ fault: 'loop' })
-      await sendJobs(node, call('a'))
-      await poll(() => world.calls).not.toEqual([])
-      // A command takes long enough for the response to reach the performer.
-      await sendJobs(node, { command: 'job.note', name: 'meanwhile' })
-      await poll(() => appliedJobs(world)).toContain('meanwhile')
-      const performers = performersOf(node)
-      afterTest(() => performers.filter(isRunning).map((pid) => process.kill(pid, 'SIGKILL')))
-      world.respond = () => ({})
+  test.for(ends)('a performer in an endless loop ends when $end, and the next owner repeats the call', async ({ part, signal }) => {
+    const world = await World.create('jobs', 'one SQLite file')
+    const node = await world.startNode()
+    world.respond = () => ({ fault: 'loop' })
+    await sendJobs(node, call('a'))
+    await poll(() => world.calls).not.toEqual([])
+    // A command takes long enough for the response to reach the performer.
+    await sendJobs(node, { command: 'job.note', name: 'meanwhile' })
+    await poll(() => appliedJobs(world)).toContain('meanwhile')
+    const performers = performersOf(node)
+    afterTest(() => performers.filter(isRunning).map((pid) => process.kill(pid, 'SIGKILL')))
+    world.respond = () => ({})
 
-      if (part === 'owner') process.kill(ownersOf(node)[0] as number, signal)
-      else expect(await node.stop(signal)).toMatchObject(signal === 'SIGTERM' ? { code: 0 } : { signal })
-      await poll(() => performers.filter(isRunning)).toEqual([])
-      if (part === 'node') await world.startNode()
-      await poll(() => appliedJobs(world)).toEqual(['meanwhile', 'a'])
-      expect(new Set(world.calls.map(({ key, attempt }) => `${key} ${attempt}`)).size).toBe(1)
-    },
-  )
+    if (part === 'owner') process.kill(ownersOf(node)[0] as number, signal)
+    else expect(await node.stop(signal)).toMatchObject(signal === 'SIGTERM' ? { code: 0 } : { signal })
+    await poll(() => performers.filter(isRunning)).toEqual([])
+    if (part === 'node') await world.startNode()
+    await poll(() => appliedJobs(world)).toEqual(['meanwhile', 'a'])
+    expect(new Set(world.calls.map(({ key, attempt }) => `${key} ${attempt}`)).size).toBe(1)
+  })
 
   test('a follow-up whose run ends the owner becomes a dead letter, and the follow-ups around it are applied once', async () => {
     const world = await World.create('jobs', 'one SQLite file')

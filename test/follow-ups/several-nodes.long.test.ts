@@ -18,7 +18,7 @@ async function startTwo(environmentOfB = {}): Promise<{ readonly world: World; r
   return { world, a, b }
 }
 
-describe.skipIf(missing !== null).concurrent(`with two nodes${skipSuffix(missing)}`, () => {
+describe.skipIf(missing !== null)(`with two nodes${skipSuffix(missing)}`, () => {
   test('timers and a running call survive two handovers and a failover, and a former owner stops calling', async () => {
     const { world, a, b } = await startTwo()
     const callMayEnd = deferred<object>()

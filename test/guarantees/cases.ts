@@ -1,21 +1,16 @@
 /**
- * Lists the tests that prove each guarantee in docs/concepts/guarantees.md. These tests must run on every commit, so
- * they must not be part of a sample. `page.test.ts` compares this list with the page, and `cases.long.test.ts` checks
- * that each test exists and runs.
+ * Lists the tests that prove each guarantee in docs/concepts/guarantees.md. CI runs all of them. `page.test.ts` compares
+ * this list with the page.
  */
 
-/** A server or capability that a test needs besides Node.js. If the requirement is not met, the test is skipped. */
-export type Requirement = 'postgres' | 'mariadb' | 'rabbitmq' | 'kafka' | 'rocketmq' | 'small disk' | 'power cut' | 'strace'
-
-export interface FixedCase {
+export interface Case {
   readonly file: string
-  /** The names of the test's `describe` blocks and of the test itself, joined with ' > '. */
+  /** The names of the test's `describe` blocks and of the test itself, joined with ' > '. The name of a block selects all of its tests. */
   readonly name: string
-  readonly needs?: readonly Requirement[]
 }
 
 /** The tests for each guarantee. The keys are the texts in the first column of the guarantees page, in the same order as on the page. */
-export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
+export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
   'The node is killed at any moment.': [
     {
       file: 'test/crash/points.long.test.ts',
@@ -24,14 +19,13 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   ],
   'The power fails.': [
     {
-      file: 'test/home/crash.long.test.ts',
-      name: "a power cut > loses no write that home has acknowledged: [ 'left', 'middle', 'right' ]",
-      needs: ['power cut'],
+      file: 'test/crash/power.long.test.ts',
+      name: 'a power cut > loses no acknowledged command, and leaves no file ahead of another (story 1)',
     },
   ],
   'A client sends a command twice, at the same time or hours apart.': [
     { file: 'test/http/commands.test.ts', name: 'a repeated Idempotency-Key > sent at the same time shares one outcome' },
-    { file: 'src/owner/ids.test.ts', name: 'a repeated id > gets the stored outcome byte for byte after a restart (run)' },
+    { file: 'src/owner/ids.ci.test.ts', name: 'a repeated id > gets the stored outcome byte for byte after a restart (run)' },
   ],
   'A client reuses an id with a different input.': [
     {
@@ -41,7 +35,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   ],
   'A client claims to be someone else.': [
     {
-      file: 'test/http/identify.test.ts',
+      file: 'test/http/identify.ci.test.ts',
       name: 'an app in a separate process > receives the same identity for a command, a bulk line and a query, whatever the client claims',
     },
   ],
@@ -63,68 +57,61 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   ],
   'A handler reads a row through `tables`, and an earlier command of the same batch changes that row.': [
     {
-      file: 'test/tables/differential.test.ts',
+      file: 'test/tables/differential.ci.test.ts',
       name: 'on sqlite a batch has the same results as single statements > with checks and ranges',
     },
   ],
   'A command can never succeed.': [
     {
-      file: 'src/owner/failures/failures.test.ts',
+      file: 'src/owner/failures/failures.ci.test.ts',
       name: "a command whose save 'throws' > is found by bisecting the batch, and the other commands commit once",
     },
   ],
   'A dead letter is redriven days later, and its client has resent the command in the meantime.': [
     {
-      file: 'src/home/sqlite/home.test.ts',
+      file: 'src/home/sqlite/home.ci.test.ts',
       name: 'dead letters in home (one SQLite file) > are only dropped by a redrive if their id has since been applied, and are retried if it failed again',
     },
   ],
   'Another program keeps a row locked for a long time.': [
     {
-      file: 'src/owner/failures/locked-rows.test.ts',
+      file: 'src/owner/failures/locked-rows.ci.test.ts',
       name: 'a row that another program has locked > delays only its own key until it is unlocked, and causes no dead letter (run, home is PostgreSQL)',
-      needs: ['postgres'],
     },
   ],
   'Other programs constantly lock the same rows in a different order.': [
     {
       file: 'src/owner/failures/lock-contention.long.test.ts',
       name: 'concurrently with a legacy endpoint on postgres > commands acquire their rows and commit in order, and no transaction is a deadlock victim (plain)',
-      needs: ['postgres'],
     },
   ],
   "A command terminates its session, makes its transaction read-only, or exhausts the server's locks or temporary files.": [
     {
       file: 'src/owner/failures/outage.long.test.ts',
       name: 'with home in PostgreSQL > only the command that causes a server error (session) becomes a dead letter',
-      needs: ['postgres'],
     },
     {
       file: 'src/owner/failures/attribution.long.test.ts',
       name: 'PostgreSQL is home > a command that makes its transaction read-only fails alone',
-      needs: ['postgres'],
     },
     {
       file: 'src/owner/failures/attribution.long.test.ts',
       name: 'PostgreSQL is home > a command that acquires more locks than the server allows fails alone',
-      needs: ['postgres'],
     },
     {
       file: 'src/owner/failures/attribution.long.test.ts',
       name: 'PostgreSQL is home > a command that exceeds temp_file_limit fails alone',
-      needs: ['postgres'],
     },
   ],
   'A database other than home is unavailable.': [
     {
       file: 'src/owner/failures/outage.long.test.ts',
       name: 'an unavailable database other than home > blocks only the commands that use it, and their keys (cut)',
-      needs: ['postgres'],
     },
   ],
   'A command fails and is retried.': [
     {
-      file: 'src/owner/failures/failures.test.ts',
+      file: 'src/owner/failures/failures.ci.test.ts',
       name: 'a failing command in the run form > that recovers is applied once, before the later commands of its key, and delays no other key',
     },
   ],
@@ -172,7 +159,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   ],
   'More commands arrive than can be written.': [
     {
-      file: 'src/owner/admission/overload.test.ts',
+      file: 'src/owner/admission/overload.ci.test.ts',
       name: 'while commands are being shed, > acknowledged commands are written, and so are commands that a previous owner may have accepted',
     },
     { file: 'test/http/commands.test.ts', name: 'an overloaded node > responds with 429 and Retry-After before anything is written' },
@@ -181,41 +168,38 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
     {
       file: 'test/process/overload.long.test.ts',
       name: 'a greedy tenant is refused, other tenants are served, and the responses match the stored data',
-      needs: ['postgres'],
     },
   ],
   'The disk is full.': [
     {
       file: 'test/process/disk.long.test.ts',
       name: 'a small disk > that is full makes the node refuse commands immediately and fail /readyz, until space is freed',
-      needs: ['small disk'],
     },
   ],
   'The disk fails during a sync.': [
     {
       file: 'test/crash/fsync.long.test.ts',
       name: 'an fsync that fails > under load (call 3) stops the node immediately, and each acknowledged command is applied exactly once',
-      needs: ['strace'],
     },
   ],
   'A file is damaged, or is replaced with a copy from another day.': [
     {
-      file: 'src/home/sqlite/start.test.ts',
+      file: 'src/home/sqlite/start.ci.test.ts',
       name: 'a start fails, and changes nothing, > when the WAL of home is damaged in the middle, but not when only its end is torn',
     },
-    { file: 'src/home/sqlite/start.test.ts', name: 'a start fails, and changes nothing, > when files do not belong together' },
+    { file: 'src/home/sqlite/start.ci.test.ts', name: 'a start fails, and changes nothing, > when files do not belong together' },
   ],
   'A running app is backed up, or a backup or restore is killed.': [
     {
-      file: 'src/home/sqlite/backup/backup.test.ts',
+      file: 'src/home/sqlite/backup/backup.ci.test.ts',
       name: 'a backup > of a home under load has the same commands in every file, and their outcomes',
     },
     {
-      file: 'test/home/copy.test.ts',
+      file: 'test/home/copy.ci.test.ts',
       name: 'a backup that is killed at backup.between-files leaves only a folder that is marked as unfinished',
     },
     {
-      file: 'test/home/copy.test.ts',
+      file: 'test/home/copy.ci.test.ts',
       name: 'a restore that is killed at restore.between-files:2 is fully applied or not applied after the next start',
     },
   ],
@@ -227,13 +211,13 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   ],
   "A running node's files are deleted.": [
     {
-      file: 'src/home/sqlite/running.test.ts',
+      file: 'src/home/sqlite/running.ci.test.ts',
       name: 'deleting a file while home is open > stops all writes within a second: left.sqlite',
     },
   ],
   "The machine's clock jumps.": [
     {
-      file: 'src/home/sqlite/running.test.ts',
+      file: 'src/home/sqlite/running.ci.test.ts',
       name: 'outcomes expire > by the time for which home was open, across restarts and kills, regardless of the wall clock',
     },
   ],
@@ -241,19 +225,16 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
     {
       file: 'test/crash/servers.long.test.ts',
       name: 'databases on servers > a process killed at a crash point leaves no command lost, duplicated, partially applied or in doubt > one in PostgreSQL, one a file, one in MariaDB: transaction.between-commits:1, transaction.between-commits:3 (poisoned)',
-      needs: ['postgres', 'mariadb'],
     },
   ],
   'A database server is killed, frozen or unreachable.': [
     {
       file: 'test/crash/outages.long.test.ts',
       name: 'a database on a server > that has a long outage: commands are refused without being stored, and are accepted again afterwards',
-      needs: ['postgres', 'mariadb'],
     },
     {
       file: 'test/crash/outages.long.test.ts',
       name: 'a database on a server > frozen temporarily: no command is lost, duplicated or partially applied, and nothing stays in doubt',
-      needs: ['postgres', 'mariadb'],
     },
     {
       file: 'src/home/servers/two-phase-batch.test.ts',
@@ -264,76 +245,64 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
     {
       file: 'test/crash/queue.long.test.ts',
       name: 'no command from a queue is lost, duplicated or partially applied when the process is killed at a crash point > in rabbitmq > queue.before-acknowledge',
-      needs: ['rabbitmq'],
     },
     {
       file: 'test/demo/setups.long.test.ts',
       name: 'the flash sale passes its consistency checks > through a queue in PostgreSQL, while the node and PostgreSQL are killed',
-      needs: ['postgres'],
     },
   ],
   'The node or a broker dies while commands are consumed from [Kafka or RocketMQ](../integrate/command-log.md).': [
     {
       file: 'test/kafka/kills.long.test.ts',
       name: 'a node that uses Kafka > applies and publishes each command of a large backlog exactly once, while the broker and the node are killed',
-      needs: ['kafka'],
     },
     {
       file: 'src/command-log/rocketmq/faults.long.test.ts',
       name: 'an app on RocketMQ > applies thousands of commands once and in order on two nodes, despite owner and broker faults',
-      needs: ['rocketmq', 'postgres'],
     },
   ],
   'One of several nodes dies, resumes after a long freeze, or is cut off from the database.': [
     {
       file: 'test/cluster/faults.long.test.ts',
       name: 'three nodes apply every command exactly once, and return no stale result, when > one owner is killed, the next is frozen, and the next is cut off from home',
-      needs: ['postgres'],
     },
   ],
   'The owner of several nodes dies, freezes or is cut off during a batch over several databases.': [
     {
       file: 'test/cluster/two-phase.long.test.ts',
       name: 'three nodes apply every batch to PostgreSQL and MariaDB or to neither, when > the owner is frozen after the prepare',
-      needs: ['postgres', 'mariadb'],
     },
     {
       file: 'test/cluster/two-phase.long.test.ts',
       name: 'three nodes apply every batch to two PostgreSQL servers or to neither, when > the response to a decision is lost, and the owner is replaced before its branch is resolved',
-      needs: ['postgres', 'mariadb'],
     },
   ],
   "The app's only database is PostgreSQL, and it fails over to a replica that was lagging.": [
     {
       file: 'src/cluster/lost-batches.long.test.ts',
       name: 'the node that takes over reports the lost batches, and so does the old owner after their numbers are reused',
-      needs: ['postgres'],
     },
     {
       file: 'src/cluster/nodes.long.test.ts',
       name: 'nodes that share a home > return no result that a database failover has undone, even if no write follows the failover',
-      needs: ['postgres'],
     },
   ],
   'A client writes through one node and reads through another node.': [
     {
       file: 'src/cluster/nodes.long.test.ts',
       name: 'nodes that share a home > never return a query result that a write has invalidated, whichever nodes received the two requests',
-      needs: ['postgres'],
     },
   ],
   'A new version of the app is deployed one node at a time.': [
     {
       file: 'src/cluster/nodes.long.test.ts',
       name: 'nodes that share a home > keep a stored command that only a newer app knows until a node with that app runs again',
-      needs: ['postgres'],
     },
   ],
   "With [partitions](../operate/scaling.md), a partition's process or a whole node dies or freezes, or a partition moves.": [
     {
       file: 'test/partitions/faults.long.test.ts',
       name: 'partitions apply every command and every follow-up exactly once, and return no stale result, when > an agent is frozen, and a node is killed, on shared tables',
-      needs: ['postgres'],
     },
     {
       file: 'test/partitions/faults.long.test.ts',
@@ -342,28 +311,24 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
     {
       file: 'test/partitions/moves.long.test.ts',
       name: 'partitions > move one at a time, and no caller gets an error, when a node joins, drains, resumes and stops, on shared tables',
-      needs: ['postgres'],
     },
   ],
   'A process dies while a follow-up goes from one partition to another.': [
     {
       file: 'test/partitions/faults.long.test.ts',
       name: 'partitions apply every command and every follow-up exactly once, and return no stale result, when > their processes crash at each step of a delivery to another partition, on shards',
-      needs: ['postgres'],
     },
   ],
   'A shard is unavailable.': [
     {
       file: 'test/partitions/shard-outage.long.test.ts',
       name: 'the other shards go on, and no partition moves needlessly, while one shard > does not respond',
-      needs: ['postgres'],
     },
   ],
   'Commands of different partitions write the same row through `tables`.': [
     {
       file: 'test/partitions/commands.long.test.ts',
       name: 'with partitions on shared tables > table commands of different partitions lose no update of shared rows, which do not exist yet and are taken in opposite orders',
-      needs: ['postgres'],
     },
   ],
   'The node is killed while timers are due, or before, during or after a call of `perform`.': [
@@ -374,7 +339,7 @@ export const fixedCases: Readonly<Record<string, readonly FixedCase[]>> = {
   ],
   'A command cancels a follow-up just as it becomes due.': [
     {
-      file: 'src/owner/follow-ups/follow-ups.test.ts',
+      file: 'src/owner/follow-ups/follow-ups.ci.test.ts',
       name: 'home: sqlite > a cancel in the same batch as the due time wins if it runs first',
     },
   ],

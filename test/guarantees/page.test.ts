@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import path from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { root } from '../structure/tree.ts'
-import { fixedCases } from './cases.ts'
+import { guaranteeCases } from './cases.ts'
 
 const rows = readFileSync(path.join(root, 'docs/concepts/guarantees.md'), 'utf8')
   .split('\n')
@@ -14,12 +14,12 @@ const rows = readFileSync(path.join(root, 'docs/concepts/guarantees.md'), 'utf8'
 
 describe('each row of docs/concepts/guarantees.md', () => {
   test('has a test case that runs on every commit', () => {
-    const covered = Object.entries(fixedCases).flatMap(([failure, cases]) => (cases.length > 0 ? [failure] : []))
+    const covered = Object.entries(guaranteeCases).flatMap(([failure, cases]) => (cases.length > 0 ? [failure] : []))
     expect(covered).toEqual(rows.map(({ failure }) => failure))
   })
 
   test('names the files of the test cases that run on every commit', () => {
-    const unnamed = rows.flatMap(({ failure, tests }) => (fixedCases[failure] ?? []).filter(({ file }) => !tests.includes(file)))
+    const unnamed = rows.flatMap(({ failure, tests }) => (guaranteeCases[failure] ?? []).filter(({ file }) => !tests.includes(file)))
     expect(unnamed).toEqual([])
   })
 

@@ -16,7 +16,7 @@ import { injectAtEveryStep } from '../support/every-step.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 import { afterTest, errorOf, sendCommand } from '../support/apps.ts'
-import { repeatCount } from '../support/sample.ts'
+import { repeatCount } from '../support/tiers.ts'
 import {
   waitUntilPublished,
   expectOnceInOrder,

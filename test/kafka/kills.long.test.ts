@@ -13,7 +13,7 @@ import { type Server, serverMissing, startKafkaCluster } from '../../src/dev-ser
 import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headrace.ts'
 import { groupForTest } from '../partitions/group.ts'
 import { afterTest } from '../support/apps.ts'
-import { repeatCount, sampledRarely } from '../support/sample.ts'
+import { nightly, repeatCount } from '../support/tiers.ts'
 import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, type Step, steps, stepTable, useOwnKafka } from './harness.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -54,22 +54,17 @@ describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
   const kafka = useOwnKafka()
 
   const points = [...logCrashPointNames, 'commit.before-decision', 'commit.after-decision']
-  const cases = (noPostgres === null ? ['sqlite', 'postgres'] : ['sqlite']).flatMap((home) => points.map((point) => ({ home, point })))
-  const always = cases.filter(({ home, point }) => home === 'sqlite' && point === 'log.after-page')
-  const others = cases.filter((each) => !always.includes(each))
-  it.each([...always, ...sampledRarely(others)])(
-    'applies and publishes exactly once when its owner is killed at $point: home in $home',
-    async ({ home, point }) => {
-      const scene = await KafkaFixture.open(kafka, { home })
-      await scene.send(steps(0, 8_000))
-      const doomed = await node(scene, { HEADRACE_CRASH_POINT: `${point}:3` })
-      await doomed.line(/SIGKILL/)
-      signal(doomed, 'SIGKILL')
-      await doomed.ended
-      await node(scene)
-      await expectWhole(scene, 8_000)
-    },
-  )
+  const cases = points.map((point, index) => ({ point, home: noPostgres === null && index % 2 === 0 ? 'postgres' : 'sqlite' }))
+  it.each(cases)('applies and publishes exactly once when its owner is killed at $point: home in $home', async ({ home, point }) => {
+    const scene = await KafkaFixture.open(kafka, { home })
+    await scene.send(steps(0, 8_000))
+    const doomed = await node(scene, { HEADRACE_CRASH_POINT: `${point}:3` })
+    await doomed.line(/SIGKILL/)
+    signal(doomed, 'SIGKILL')
+    await doomed.ended
+    await node(scene)
+    await expectWhole(scene, 8_000)
+  })
 
   it('publishes the events of two partitions of the app to one topic, each exactly once although an owner is killed', async () => {
     const scene = await KafkaFixture.open(kafka)
@@ -103,7 +98,7 @@ describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
   it.skipIf(noPostgres)(`that was paused causes no loss or duplicate when it resumes after a failover ${noPostgres ?? ''}`, async () => {
     const scene = await KafkaFixture.open(kafka, { home: 'postgres' })
     const nodes = [await node(scene, { HEADRACE_NODE_NAME: 'a' }), await node(scene, { HEADRACE_NODE_NAME: 'b' })]
-    const times = repeatCount({ some: 1, all: 4 })
+    const times = 2
     for (let time = 0; time < times; time++) {
       const owner = async (): Promise<unknown> => (await scene.query<{ node: string }>('select node from headrace.headrace_home'))[0]?.node
       const before = await owner()
@@ -123,13 +118,13 @@ describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
   it('applies and publishes each command of a large backlog exactly once, while the broker and the node are killed', {
     timeout: 600_000,
   }, async () => {
-    const count = repeatCount({ some: 30_000, all: 200_000 })
+    const count = repeatCount({ some: 30_000, all: 60_000 })
     const scene = await KafkaFixture.open(kafka, { partitions: 8 })
     // The messages have no id header, so only their partition and offset distinguish them.
     await scene.send(steps(0, count, 101).map((each) => ({ ...each, headers: { type: 'step' } })))
     let running = await node(scene)
     const random = createRandom(testSeed)
-    for (const share of [0.1, 0.4, 0.7].slice(0, repeatCount({ some: 1, all: 3 }))) {
+    for (const share of [0.1, ...nightly([0.5])]) {
       await scene.waitForRows(count * share)
       await kafka.server.kill()
       await pause(random.int(100))
@@ -173,10 +168,8 @@ describe.skipIf(skipped)(`three brokers${skipped}`, () => {
 
 describe.skipIf(skipped)(`the flash sale demo${skipped}`, () => {
   it('passes its checks when its orders arrive through Kafka and processes are killed', async () => {
-    // By default the broker is not killed here, because its restart is slow and the tests above cover that case.
-    const queueKills = repeatCount({ some: 0, all: 1 })
-    const flags = `--queue kafka --orders 1500 --buyers 100 --kill 1 --kill-queue ${queueKills} --once --json`
+    const flags = '--queue kafka --orders 1500 --buyers 100 --kill 1 --kill-queue 1 --once --json'
     const ended = await headrace(['demo', 'flash-sale', ...flags.split(' ')], { timeoutMs: 180_000 })
-    expect(onlyDocument(ended)).toMatchObject({ ok: true, kills: 1, queueKills })
+    expect(onlyDocument(ended)).toMatchObject({ ok: true, kills: 1, queueKills: 1 })
   })
 })

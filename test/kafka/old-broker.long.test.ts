@@ -1,4 +1,4 @@
-/** Tests Kafka 2.8 with ZooKeeper. On every commit, `setups.long.test.ts` tests the same request versions on a current broker. */
+/** Tests Kafka 2.8 with ZooKeeper. `setups.long.test.ts` tests the same request versions on a current broker. */
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,9 +11,7 @@ import { startServer } from '../../src/dev-servers/server-process.ts'
 import { afterTest } from '../support/apps.ts'
 import { expectOnceInOrder, KafkaFixture, skipped, steps, waitUntilPublished } from './harness.ts'
 
-const suffix = process.env['HEADRACE_CASES'] === 'all' ? skipped : ' (skipped: only in npm run test:all)'
-
-it.skipIf(suffix)(`two brokers of Kafka 2.8 carry commands and events, and their own tool shows the lag${suffix}`, async () => {
+it.skipIf(skipped)(`two brokers of Kafka 2.8 carry commands and events, and their own tool shows the lag${skipped}`, async () => {
   const java = programPath('java')
   const jvm = [...quickStartJvmArgs, '-cp', await classPath(['org.apache.kafka:kafka_2.13:2.8.2', 'org.slf4j:slf4j-simple:1.7.36'])]
   const start = async (main: string, readyLine: RegExp, settings: (data: string, port: number) => string[]) => {

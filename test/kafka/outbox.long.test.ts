@@ -15,7 +15,6 @@ import { deferred } from '../../src/std/async/deferred.ts'
 import { createCoordinator } from '../../src/transaction/index.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { expectOnceInOrder, KafkaFixture, kcat, skipped, useKafka } from './harness.ts'
 
@@ -208,7 +207,7 @@ describe.skipIf(skipped !== '')(`the outbox relay on Kafka${skipped}`, () => {
     await expectPublished(scene, 10)
   })
 
-  for (const kind of sampled(['postgres', 'mariadb'] as const, 1)) {
+  for (const kind of ['postgres', 'mariadb'] as const) {
     const missing = serverMissing(kind)
     const suffix = missing === null ? '' : ` (${missing})`
     it.skipIf(missing !== null)(`publishes an outbox in ${kind} once, even if every confirmation is lost${suffix}`, async () => {

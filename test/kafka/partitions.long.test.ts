@@ -8,7 +8,6 @@ import { freePort } from '../../src/std/net/free-port.ts'
 import { headrace } from '../cli/headrace.ts'
 import { groupForTest, type Layout, type Member } from '../partitions/group.ts'
 import { codeOf } from '../support/apps.ts'
-import { sampled } from '../support/sample.ts'
 import { captureWarnings } from '../support/warnings.ts'
 import { expectOnceInOrder, KafkaFixture, kcat, listDeadEvents, skipped, steps, useKafka, waitUntilPublished } from './harness.ts'
 
@@ -18,7 +17,7 @@ const polling = { timeout: 150_000, interval: 200 }
 describe.skipIf(skipped)(`an app with partitions on Kafka${skipped}`, () => {
   const kafka = useKafka()
 
-  const layouts: readonly Layout[] = noPostgres ? ['files'] : sampled<Layout>(['files', 'shared tables', 'shards'], 1)
+  const layouts: readonly Layout[] = noPostgres ? ['files'] : ['files', 'shared tables']
   it.each(layouts)('applies commands and follow-ups, and publishes events, once and in order through kills: %s', async (layout) => {
     const scene = await KafkaFixture.open(kafka)
     const args = ['--queue', `${kafka.server.url}?topics=${scene.commands}`, '--batch-commands-max', '8']

@@ -7,10 +7,10 @@ import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { get, type Node, post, temporaryFolder } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { onFinished, poll } from '../support/concurrent.ts'
-import { repeatCount, sampled } from '../support/sample.ts'
+import { repeatCount } from '../support/tiers.ts'
 import { type Member, PartitionedGroup } from './group.ts'
 
-const layouts = ['shared tables' as const, ...sampled(['shards', 'files'] as const, 0)]
+const layouts = ['shared tables', 'shards', 'files'] as const
 
 for (const layout of layouts) {
   const missing = layout === 'files' ? null : serverMissing('postgres')
@@ -74,7 +74,7 @@ for (const layout of layouts) {
       it.each(['the same order', 'opposite orders'])(
         'table commands of different partitions lose no update of shared rows, which do not exist yet and are taken in %s',
         async (order) => {
-          const rounds = repeatCount({ some: 5, all: 100 })
+          const rounds = repeatCount({ some: 5, all: 15 })
           for (let round = 0; round < rounds; round++) {
             const rows = [`${order}-${round}-a`, `${order}-${round}-b`]
             const addTwice = async (index: number): Promise<void> => {

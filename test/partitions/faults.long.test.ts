@@ -6,7 +6,6 @@ import { pause } from '../cluster/callers.ts'
 import { signalIfRunning } from '../cluster/group.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { poll } from '../support/concurrent.ts'
-import { repeatCount, sampled, sampledRarely } from '../support/sample.ts'
 import { groupForTest, type Layout, type Member, type PartitionedGroup } from './group.ts'
 
 const noPostgres = serverMissing('postgres')
@@ -66,29 +65,22 @@ function testFaults(layout: Layout, ...faults: readonly Fault[]): void {
   })
 }
 
-const faultsOf = (how: Fault[1]): Fault[] => (Object.keys(victims) as Fault[0][]).map((victim) => [victim, how])
-const matrix = (['shared tables', 'shards', 'files'] as const).flatMap((layout) =>
-  [...faultsOf('killed'), ...(layout === 'files' ? [] : faultsOf('frozen'))].map((fault) => ({ layout, fault })),
-)
-
+// The simulation has the whole matrix of faults for partitions in PostgreSQL, but has no partitions in files.
 describe('partitions apply every command and every follow-up exactly once, and return no stale result, when', () => {
   testFaults('shared tables', ['an agent', 'frozen'], ['a node', 'killed'])
   testFaults('files', ["a partition's process", 'killed'], ['a node', 'killed'])
-  for (const { layout, fault } of sampledRarely(matrix)) testFaults(layout, fault)
+  testFaults('files', ['an agent', 'killed'])
   // No other node can take over a file, and the supervisor waits for a minute before it kills a process that may be waiting for a disk.
-  for (const victim of sampled(["a partition's process", 'an agent'] as const, 0)) testFaults('files', [victim, 'frozen'])
+  for (const victim of ["a partition's process", 'an agent'] as const) testFaults('files', [victim, 'frozen'])
 
-  for (const layout of ['shards', ...sampled(['shared tables'] as const, 0)] as const)
-    testOn(layout, 'their processes crash at each step of a delivery to another partition', async () => {
-      const environments = partitionCrashPointNames.map((point) => ({
-        HEADRACE_CRASH_POINT: `${point}:${repeatCount({ some: 15, all: 60 })}`,
-      }))
-      const group = await groupForTest({ layout, count: 3, environments })
-      await group.write(() => poll(() => group.members.every(({ node }) => node.output().includes('SIGKILL'))).toBe(true))
-      await group.expectConsistent()
-    })
+  testOn('shards', 'their processes crash at each step of a delivery to another partition', async () => {
+    const environments = partitionCrashPointNames.map((point) => ({ HEADRACE_CRASH_POINT: `${point}:15` }))
+    const group = await groupForTest({ layout: 'shards', count: 3, environments })
+    await group.write(() => poll(() => group.members.every(({ node }) => node.output().includes('SIGKILL'))).toBe(true))
+    await group.expectConsistent()
+  })
 
-  for (const point of sampled(partitionCrashPointNames, 0))
+  for (const point of partitionCrashPointNames)
     testOn('files', `their processes crash at ${point}`, async () => {
       const group = await groupForTest({ layout: 'files', count: 3, environments: [{ HEADRACE_CRASH_POINT: `${point}:60` }] })
       await group.write(() => poll(() => group.log()).toContain('SIGKILL'))

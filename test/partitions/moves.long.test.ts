@@ -6,7 +6,6 @@ import { post } from '../cli/headrace.ts'
 import { pause } from '../cluster/callers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { poll } from '../support/concurrent.ts'
-import { sampled } from '../support/sample.ts'
 import { groupForTest, type Member, type PartitionedGroup } from './group.ts'
 
 const missing = serverMissing('postgres')
@@ -45,21 +44,20 @@ async function stop(group: PartitionedGroup, member: Member): Promise<void> {
 }
 
 describe.skipIf(missing !== null)(`partitions${skipSuffix(missing)}`, () => {
-  for (const layout of ['shared tables', ...sampled(['shards'] as const, 0)] as const)
-    it(`move one at a time, and no caller gets an error, when a node joins, drains, resumes and stops, on ${layout}`, async () => {
-      const group = await groupForTest({ layout, count: 4, environments: [patient] })
-      const first = group.members[0] as Member
-      await group.write(async () => {
-        await expectMoves(group, 2, () => group.join('node-2').then(() => group.untilSpread()))
-        const second = group.members[1] as Member
-        await expectMoves(group, 2, () => group.drain(second, 'drain').then(() => group.untilSpread([first])))
-        await expectMoves(group, 2, () => group.drain(second, 'resume').then(() => group.untilSpread()))
-        await expectMoves(group, 2, () => stop(group, first).then(() => group.untilSpread()))
-      })
-      await group.expectConsistent()
-      expect(group.callers.failures).toEqual([])
-      await stop(group, group.members[0] as Member)
+  it('move one at a time, and no caller gets an error, when a node joins, drains, resumes and stops, on shared tables', async () => {
+    const group = await groupForTest({ layout: 'shared tables', count: 4, environments: [patient] })
+    const first = group.members[0] as Member
+    await group.write(async () => {
+      await expectMoves(group, 2, () => group.join('node-2').then(() => group.untilSpread()))
+      const second = group.members[1] as Member
+      await expectMoves(group, 2, () => group.drain(second, 'drain').then(() => group.untilSpread([first])))
+      await expectMoves(group, 2, () => group.drain(second, 'resume').then(() => group.untilSpread()))
+      await expectMoves(group, 2, () => stop(group, first).then(() => group.untilSpread()))
     })
+    await group.expectConsistent()
+    expect(group.callers.failures).toEqual([])
+    await stop(group, group.members[0] as Member)
+  })
 
   it('never respond with 404 to a command that a rolling deployment adds', async () => {
     const group = await groupForTest({ layout: 'shared tables', count: 2, environments: [{}] })

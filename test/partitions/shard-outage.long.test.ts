@@ -6,7 +6,6 @@ import { get } from '../cli/headrace.ts'
 import { pause } from '../cluster/callers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { poll } from '../support/concurrent.ts'
-import { sampled } from '../support/sample.ts'
 import { groupForTest } from './group.ts'
 
 const missing = serverMissing('postgres')
@@ -19,7 +18,7 @@ const outages = {
 describe.skipIf(missing !== null)(
   `the other shards go on, and no partition moves needlessly, while one shard${skipSuffix(missing)}`,
   () => {
-    for (const outage of ['does not respond', ...sampled(['refuses connections'] as const, 0)] as const)
+    for (const outage of ['does not respond', 'refuses connections'] as const)
       it(outage, async () => {
         const group = await groupForTest({ layout: 'shards', count: 2, environments: [{}, {}] })
         const { callers, members } = group

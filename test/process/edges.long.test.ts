@@ -47,21 +47,16 @@ describe('--edges 2', () => {
   })
 
   // This test is slow, because the node keeps trying to restart each edge for about 20 seconds.
-  const isWanted = process.env['HEADRACE_CASES'] === 'all'
-  test.runIf(isWanted)(
-    `exits with 1 if no edge can be restarted${isWanted ? '' : ' (skipped: only with HEADRACE_CASES=all)'}`,
-    { timeout: 180_000 },
-    async () => {
-      const port = await freePort()
-      const node = await startNode(app, `${folder.path}/lost`, ['--edges', '2', '--port', String(port)])
-      onTestFinished(() => void node.child.kill('SIGKILL'))
-      for (const edge of partsOf(node.child.pid as number, 'edge')) process.kill(edge, 'SIGKILL')
-      const other = createServer()
-      onTestFinished(() => void other.close())
-      await expect.poll(() => once(other.listen(port, '127.0.0.1'), 'listening'), { interval: 1 }).toEqual([])
-      expect(await node.ended).toMatchObject({ code: 1, stdout: expect.stringContaining('cannot be restarted and stays down') })
-    },
-  )
+  test('exits with 1 if no edge can be restarted', { timeout: 180_000 }, async () => {
+    const port = await freePort()
+    const node = await startNode(app, `${folder.path}/lost`, ['--edges', '2', '--port', String(port)])
+    onTestFinished(() => void node.child.kill('SIGKILL'))
+    for (const edge of partsOf(node.child.pid as number, 'edge')) process.kill(edge, 'SIGKILL')
+    const other = createServer()
+    onTestFinished(() => void other.close())
+    await expect.poll(() => once(other.listen(port, '127.0.0.1'), 'listening'), { interval: 1 }).toEqual([])
+    expect(await node.ended).toMatchObject({ code: 1, stdout: expect.stringContaining('cannot be restarted and stays down') })
+  })
 })
 
 test('all child processes exit when a node is killed, even an owner whose handler loops forever', async () => {

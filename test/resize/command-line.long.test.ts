@@ -11,7 +11,7 @@ import { newSite } from './site.ts'
 const missing = serverMissing('postgres')
 const fileOf = (name: string): string => fileURLToPath(new URL(name, import.meta.url))
 
-describe.skipIf(missing !== null).concurrent(`headrace partitions${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
+describe.skipIf(missing !== null)(`headrace partitions${skipSuffix(missing)}`, { timeout: 120_000 }, () => {
   test('refuses SQLite files and shards, and names the remedy', async () => {
     const args = ['partitions', 'set', '4', fileOf('fixed.mjs'), '--yes']
     expect(await headrace(args)).toMatchObject({ code: 1, stderr: expect.stringContaining('a new data directory') })

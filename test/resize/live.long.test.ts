@@ -7,7 +7,6 @@ import { resizeCrashPointNames } from '../../src/std/crash-point.ts'
 import { type CliResult, headrace, type Node, onlyDocument, post, startNode } from '../cli/headrace.ts'
 import { temporaryFolder } from '../support/apps.ts'
 import { onFinished } from '../support/concurrent.ts'
-import { repeatCount, sampled } from '../support/sample.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { newSite } from './site.ts'
 
@@ -16,13 +15,13 @@ const missing = serverMissing('postgres')
 const callers = 8
 const polling = { timeout: 60_000, interval: 100 }
 
-test.skipIf(missing !== null).each(sampled(resizeCrashPointNames, 1))(
+test.skipIf(missing !== null).each(resizeCrashPointNames)(
   `goes from 1 to 4 to 2 partitions under load, and callers get no error, although set is killed at %s${skipSuffix(missing)}`,
   async (crashPoint) => {
     const { url, rows } = await newSite()
     const environment = { LEDGER_URL: url, QUEUE_URL: await newDatabase('postgres') }
     const nodes: Node[] = []
-    for (let count = repeatCount({ some: 1, all: 2 }); count > 0; count--) {
+    for (let count = crashPoint === 'resize.after-seal' ? 2 : 1; count > 0; count--) {
       const node = await startNode(app, temporaryFolder(), [], { environment })
       onFinished(async () => void (await node.stop()))
       nodes.push(node)

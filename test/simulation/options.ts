@@ -8,7 +8,7 @@ import { faults } from './faults/inject.ts'
 import { wrapped } from './text.ts'
 
 export const usage = `npm run simulate -- [options]
-npm run simulate -- planted [rule …]   finds faults that are put into the code
+npm run simulate -- planted [fault …]   pins a seed for each planted fault
 
   --seeds N       so many histories (default: 100)
   --minutes N     ends after so long, however many are left
@@ -18,6 +18,7 @@ npm run simulate -- planted [rule …]   finds faults that are put into the code
   --seconds N     how long things go wrong in a history (default: 60)
   --faults A,B    only faults of these kinds
   --lasting       one fault of a node or a server at a time, which lasts
+  --drift         each clock is as fast or as slow as it may be
   --databases A,B only apps with these databases
   --beside A,B    with this beside the app, and nothing else
   --partitions N  an app with so many partitions, and with follow-ups
@@ -48,6 +49,7 @@ export interface RunOptions {
   readonly shrinkAttempts: number
   readonly faults: readonly string[] | undefined
   readonly lasting: boolean
+  readonly hasMaxDrift: boolean
   readonly databases: readonly Layout[] | undefined
   readonly components: readonly ComponentName[] | undefined
   readonly partitioning: Partitioning | undefined
@@ -84,6 +86,7 @@ export function parseOptions(args: readonly string[]): RunOptions | null {
       sql: flag,
       first: flag,
       lasting: flag,
+      drift: flag,
       help: { type: 'boolean', short: 'h' },
     },
   })
@@ -123,6 +126,7 @@ export function parseOptions(args: readonly string[]): RunOptions | null {
     shrinkAttempts: number('tries', 60, 0),
     faults: namesOf(values.faults, 'fault', faults),
     lasting: values.lasting === true,
+    hasMaxDrift: values.drift === true,
     databases: namesOf(values.databases, 'choice of databases', layouts) as Layout[] | undefined,
     components: namesOf(values.beside, 'choice beside the app', components) as ComponentName[] | undefined,
     only: values.only === undefined ? null : new Set(values.only.split(',')),

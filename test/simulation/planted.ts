@@ -2,12 +2,14 @@
  * Deliberate bugs ("planted faults") that are inserted into a copy of the build, to check that the simulation detects
  * them. Each fault breaks the code that enforces one guarantee. A fault is named after the rule that it violates. If a
  * rule has several faults, a suffix after a slash says what is broken.
+ *
+ * Each fault has a pinned seed, whose history detects the fault. CI runs these histories on the real build.
  */
-import { spawn } from 'node:child_process'
-import { cpSync, mkdtempSync, rmSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { type Edit, plantedBuild } from '../support/planted-build.ts'
+import { outputOf, root } from './simulate.ts'
 
 /**
  * The planted faults, keyed by the rule that each violates. In a key, `@` is followed by the layout of the app's
@@ -212,7 +214,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
  * make the search for these bugs longer.
  */
 const extraOptions: Readonly<Record<string, readonly string[]>> = {
-  'fresh/clocks': ['--faults', 'cutFromHome'],
+  'fresh/late-load': ['--faults', 'slowNetwork,stopReader'],
+  'fresh/clocks': ['--faults', 'cutFromHome', '--drift'],
   'fresh/failover': ['--faults', 'failover'],
   'patience': ['--lasting'],
   'patience/route@home-and-server': ['--lasting'],
@@ -231,47 +234,38 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'patience#partitions': ['--lasting'],
 }
 
-export interface SearchResult {
-  /** The simulation's report of the violation, on one line, or null if no violation was found. */
-  readonly violation: string | null
-  readonly output: string
+export const pinnedSeedsFile = path.join(root, 'test/simulation/pinned-seeds.json')
+export const pinnedSeeds: Readonly<Record<string, number>> = JSON.parse(readFileSync(pinnedSeedsFile, 'utf8'))
+
+/** Returns the options of `npm run simulate` for the histories in which a planted fault can show, without the seed. */
+export function optionsFor(name: string): string[] {
+  const [, databases = 'one-server'] = /@([\w-]+)/.exec(name) ?? []
+  const [, component = 'none'] = /\+([\w-]+)/.exec(name) ?? []
+  const partitions = name.includes('#partitions') ? ['--partitions', '3', '--nodes', '2'] : []
+  const seconds = component === 'follow-ups' || partitions.length > 0 ? '10' : '20'
+  return ['--databases', databases, '--beside', component, ...partitions, '--seconds', seconds, ...(extraOptions[name] ?? [])]
 }
 
-/** Runs the simulation on a copy of the build that contains the named planted fault, and stops at the first violation. */
-export async function findPlanted(root: string, name: string, options: readonly string[]): Promise<SearchResult> {
+export interface Violation {
+  readonly seed: number
+  readonly rule: string
+}
+
+/** Runs up to `seeds` histories on a copy of the build that contains the planted fault, and returns the first violation. */
+export async function findPlanted(name: string, firstSeed: number, seeds: number): Promise<Violation | null> {
   const edits = simulationFaults[name]
   if (edits === undefined) throw new Error(`There is no planted fault '${name}'.`)
   const folder = mkdtempSync(path.join(tmpdir(), 'headrace-planted-'))
   try {
     plantedBuild(folder, edits)
     cpSync(path.join(root, '.cache/simulation'), path.join(folder, '.cache/simulation'), { recursive: true })
-    const [, databases = 'one-server'] = /@([\w-]+)/.exec(name) ?? []
-    const [, component = 'none'] = /\+([\w-]+)/.exec(name) ?? []
-    const app = [
-      '--databases',
-      databases,
-      '--beside',
-      component,
-      ...(name.includes('#partitions') ? ['--partitions', '3', '--nodes', '2'] : []),
-    ]
-    const args = ['--first', '--tries', '0', ...app, ...(extraOptions[name] ?? []), ...options]
-    const output = await outputOf(path.join(folder, '.cache/simulation/run.js'), args)
-    const [violation] = /^Seed \d+ violates [\s\S]*?(?=\n(?:Seed|Histories:) )/m.exec(output) ?? []
-    return { violation: violation?.replaceAll(/\s+/g, ' ') ?? null, output }
+    const search = ['--seed', String(firstSeed), '--seeds', String(seeds), '--first', '--tries', '0']
+    const output = await outputOf(path.join(folder, '.cache/simulation/run.js'), [...optionsFor(name), ...search])
+    const [, seed, rule] = /^Seed (\d+) violates '(.+?)'/m.exec(output) ?? []
+    if (rule !== undefined) return { seed: Number(seed), rule }
+    if (!output.includes(`Histories: ${seeds}, with a violation: 0.`)) throw new Error(`The simulation did not finish:\n${output}`)
+    return null
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
-}
-
-function outputOf(file: string, options: readonly string[]): Promise<string> {
-  return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [file, ...options], { stdio: ['ignore', 'pipe', 'pipe'] })
-    let output = ''
-    for (const stream of [child.stdout, child.stderr])
-      stream.setEncoding('utf8').on('data', (text: string) => {
-        output += text
-      })
-    child.on('error', reject)
-    child.on('close', () => resolve(output))
-  })
 }

@@ -1,6 +1,8 @@
 /**
  * Runs histories (simulation runs, one per seed) one after the other. Shrinks each history that violates a rule, and
  * prints the command that reproduces it. Sends the statistics of each history to the parent process.
+ *
+ * The only argument is a JSON array of runs. A run is a list of the options of `npm run simulate`.
  */
 import './files/driver.ts'
 import { installSimulatedGlobals } from './globals.ts'
@@ -20,7 +22,8 @@ for (const module of [
 // The process that reads the output may close the pipe early, as `head` does.
 process.stdout.on('error', () => process.exit(2))
 process.on('disconnect', () => process.exit(2))
-if (!process.argv.includes('--tell')) Error.stackTraceLimit = 0
+const runs: string[][] = JSON.parse(process.argv[2] as string)
+if (!runs.flat().includes('--tell')) Error.stackTraceLimit = 0
 installSimulatedGlobals()
 const { history } = await import('./history.ts')
 const { parseOptions } = await import('./options.ts')
@@ -47,6 +50,7 @@ async function explainViolation(options: Parameters<typeof history>[0], failing:
   const replayFlags = [
     `--seed ${seed}`,
     ...(options.lasting === true ? ['--lasting'] : []),
+    ...(options.hasMaxDrift === true ? ['--drift'] : []),
     ...databases,
     ...componentFlags,
     ...(partitioning === undefined ? [] : [`--partitions ${partitioning.count}`]),
@@ -73,38 +77,46 @@ function cpuMs(): number {
   return cpuBeforeMs - before
 }
 
-const runOptions = parseOptions(process.argv.slice(2))
-if (runOptions === null) throw new Error('run.ts says how to use it.')
-const { seconds, delaySeed, only, faults, lasting, databases, components, partitioning, nodes } = runOptions
-const onLog = runOptions.verbose
-  ? (atMs: number, line: string) => (runOptions.sql || !line.includes(' SQL ') ? print(formatLogLine(atMs, line)) : undefined)
-  : null
-const endsAt = performance.now() + runOptions.minutes * 60_000
-let violated = 0
-for (let n = 0; n < runOptions.seeds && performance.now() < endsAt; n++) {
-  const options = {
-    seed: runOptions.firstSeed + n * runOptions.seedStep,
-    seconds,
-    delaySeed,
-    only,
-    onLog,
-    partitioning,
-    nodes,
-    ...(faults === undefined ? {} : { faults }),
-    ...(lasting ? { lasting } : {}),
-    ...(databases === undefined ? {} : { databases }),
-    ...(components === undefined ? {} : { components }),
+/** Returns the number of histories that violate a rule. */
+async function run(args: readonly string[]): Promise<number> {
+  const runOptions = parseOptions(args)
+  if (runOptions === null) throw new Error('run.ts says how to use it.')
+  const { seconds, delaySeed, hasMaxDrift, only, faults, lasting, databases, components, partitioning, nodes } = runOptions
+  const onLog = runOptions.verbose
+    ? (atMs: number, line: string) => (runOptions.sql || !line.includes(' SQL ') ? print(formatLogLine(atMs, line)) : undefined)
+    : null
+  const endsAt = performance.now() + runOptions.minutes * 60_000
+  let violated = 0
+  for (let n = 0; n < runOptions.seeds && performance.now() < endsAt; n++) {
+    const options = {
+      seed: runOptions.firstSeed + n * runOptions.seedStep,
+      seconds,
+      delaySeed,
+      hasMaxDrift,
+      only,
+      onLog,
+      partitioning,
+      nodes,
+      ...(faults === undefined ? {} : { faults }),
+      ...(lasting ? { lasting } : {}),
+      ...(databases === undefined ? {} : { databases }),
+      ...(components === undefined ? {} : { components }),
+    }
+    const result = await history(options)
+    const { virtualMs, commands } = result
+    if (runOptions.seeds * runOptions.seedStep === 1) print(`Seed ${options.seed}: ${commands} commands, history ${result.digest}`)
+    const isViolated = result.violations.length > 0
+    if (isViolated) {
+      violated += 1
+      print(await explainViolation(options, result, runOptions.verbose ? 0 : runOptions.shrinkAttempts))
+    }
+    const tally: Tally = { histories: 1, violated: Number(isViolated), virtualMs, commands, cpuMs: cpuMs() }
+    await new Promise((resolve) => process.send?.(tally, resolve))
+    if (violated > 0 && runOptions.stopAtFirst) break
   }
-  const result = await history(options)
-  const { virtualMs, commands } = result
-  if (runOptions.seeds * runOptions.seedStep === 1) print(`Seed ${options.seed}: ${commands} commands, history ${result.digest}`)
-  const isViolated = result.violations.length > 0
-  if (isViolated) {
-    violated += 1
-    print(await explainViolation(options, result, runOptions.verbose ? 0 : runOptions.shrinkAttempts))
-  }
-  const tally: Tally = { histories: 1, violated: Number(isViolated), virtualMs, commands, cpuMs: cpuMs() }
-  await new Promise((resolve) => process.send?.(tally, resolve))
-  if (violated > 0 && runOptions.stopAtFirst) break
+  return violated
 }
+
+let violated = 0
+for (const args of runs) violated += await run(args)
 process.exit(violated > 0 ? 1 : 0)

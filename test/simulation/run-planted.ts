@@ -1,23 +1,30 @@
 /**
- * Implements `npm run simulate -- planted [RULE …]`, which reports whether the simulation detects each planted fault,
- * and with which seed.
+ * Implements `npm run simulate -- planted [FAULT …]`. Checks that the pinned seed of each planted fault still detects
+ * it. If a change of the code has given that seed another history, searches for a new seed, and pins it.
  */
-import path from 'node:path'
-import { findPlanted, simulationFaults } from './planted.ts'
+import { writeFileSync } from 'node:fs'
+import { findPlanted, pinnedSeeds, pinnedSeedsFile, simulationFaults } from './planted.ts'
 import { wrapped } from './text.ts'
 
-const seedsMax = 300
+const seedsMax = 500
 
+const all = Object.keys(simulationFaults)
 const named = process.argv.slice(3)
-const unknown = named.find((rule) => !Object.hasOwn(simulationFaults, rule))
+const unknown = named.find((name) => !all.includes(name))
 if (unknown !== undefined) {
-  process.stderr.write(`There is no planted fault '${unknown}'. There are: ${Object.keys(simulationFaults).join(', ')}.\n`)
+  process.stderr.write(`${wrapped(`There is no planted fault '${unknown}'. There are: ${all.join(', ')}.`)}\n`)
   process.exit(2)
 }
-let missed = 0
-for (const rule of named.length > 0 ? named : Object.keys(simulationFaults)) {
-  const { violation, output } = await findPlanted(path.join(import.meta.dirname, '../..'), rule, ['--seeds', String(seedsMax)])
-  if (violation === null) missed += 1
-  process.stdout.write(`${wrapped(`${rule}: ${violation ?? `not found. ${output.trim().replaceAll('\n', ' ')}`}`, 2)}\n`)
+const seeds = { ...pinnedSeeds }
+for (const name of named.length > 0 ? named : all) {
+  const pinned = seeds[name]
+  const found = (pinned === undefined ? null : await findPlanted(name, pinned, 1)) ?? (await findPlanted(name, 1, seedsMax))
+  if (found === null) {
+    process.stdout.write(`${name}: not found in ${seedsMax} histories.\n`)
+    process.exitCode = 1
+    continue
+  }
+  process.stdout.write(`${name}: ${found.seed === pinned ? 'seed' : 'new seed'} ${found.seed} violates '${found.rule}'.\n`)
+  seeds[name] = found.seed
+  writeFileSync(pinnedSeedsFile, `${JSON.stringify(seeds, all, 2)}\n`)
 }
-process.exitCode = missed > 0 ? 1 : 0

@@ -31,7 +31,7 @@ const running = new Set<ChildProcess>()
 
 function runShard(shard: number): Promise<number> {
   const shardArguments = ['--seed', firstSeed + shard, '--seeds', Math.ceil((seeds - shard) / processes), '--every', processes].map(String)
-  const child = fork(path.join(import.meta.dirname, 'run-histories.js'), [...args, ...shardArguments])
+  const child = fork(path.join(import.meta.dirname, 'run-histories.js'), [JSON.stringify([[...args, ...shardArguments]])])
   running.add(child)
   child.on('message', (tally) => {
     addTally(total, tally as Tally)

@@ -43,6 +43,8 @@ export interface WorldOptions {
   readonly seed: number
   /** The seed for the random delays. A different value runs the same faults and requests with different delays. */
   readonly delaySeed?: number
+  /** If true, every clock is as fast or as slow as `clockDriftMax` allows. */
+  readonly hasMaxDrift?: boolean
   /** Called with every line of the simulation's log. */
   readonly onLog?: ((atMs: number, line: string) => void) | null
   /** Called with every query that a simulated PostgreSQL server receives, and with every result that it returns. */
@@ -69,17 +71,19 @@ export class World {
   readonly onLog: ((atMs: number, line: string) => void) | null
   readonly onSessionEvent: ((event: SessionEvent) => void) | null
   readonly #only: ReadonlySet<string> | null
+  readonly #hasMaxDrift: boolean
   readonly #heap: Event[] = []
   #seq = 0
   #processes = 0
   #hash = 17
 
-  constructor({ seed, delaySeed = 0, onLog = null, onSessionEvent, only = null }: WorldOptions) {
+  constructor({ seed, delaySeed = 0, hasMaxDrift = false, onLog = null, onSessionEvent, only = null }: WorldOptions) {
     this.seed = seed
     this.random = createRandom(seed).fork(`luck ${delaySeed}`)
     this.onLog = onLog
     this.onSessionEvent = onSessionEvent ?? null
     this.#only = only
+    this.#hasMaxDrift = hasMaxDrift
     world = this
     current = null
   }
@@ -121,7 +125,8 @@ export class World {
   newProcess(name: string, host: string): Process {
     this.#processes += 1
     const process = new Process(this, name, host, this.random.fork(`${name}/${this.#processes}`))
-    process.clockRate = 1 + clockDriftMax * (2 * this.fork(`clocks of ${host}`).next() - 1)
+    const drift = 2 * this.fork(`clocks of ${host}`).next() - 1
+    process.clockRate = 1 + clockDriftMax * (this.#hasMaxDrift ? Math.sign(drift) : drift)
     return process
   }
 

@@ -1,12 +1,11 @@
 /**
- * Checks that each planted fault (a deliberate bug that tests must detect) still applies to the code. The long tests
- * plant only a sample of the faults, so they may not notice an outdated fault.
+ * Checks that each planted fault (a deliberate bug that tests must detect) still applies to the code. CI does not
+ * plant these faults, so it would not notice an outdated fault otherwise.
  */
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, test } from 'vitest'
 import { crashFaults } from '../crash/planted.ts'
-import { simulationFaults } from '../simulation/planted.ts'
+import { pinnedSeeds, simulationFaults } from '../simulation/planted.ts'
 import { type Edit, editedFiles } from '../support/planted-build.ts'
-import { tableFaults } from '../tables/planted.ts'
 import { watchFaults } from '../watch/planted.ts'
 
 test.each<[string, readonly Edit[]]>([...Object.entries(crashFaults), ...Object.entries(simulationFaults), ...Object.entries(watchFaults)])(
@@ -16,16 +15,6 @@ test.each<[string, readonly Edit[]]>([...Object.entries(crashFaults), ...Object.
   },
 )
 
-test.each(tableFaults)('the planted fault %j replaces a method that exists', (_, __, plant) => {
-  expect(() => {
-    const fault = plant()
-    onTestFinished(() => fault.mockRestore())
-  }).not.toThrow()
-})
-
-test.each([
-  ['is missing', 'no such text'],
-  ['occurs more than once', 'export'],
-])('an edit is rejected if the text to replace %s', (_, from) => {
-  expect(() => editedFiles([['index.js', from, '']])).toThrow('out of date')
+test('each planted fault of the simulation has a pinned seed (npm run simulate -- planted)', () => {
+  expect(Object.keys(pinnedSeeds)).toEqual(Object.keys(simulationFaults))
 })

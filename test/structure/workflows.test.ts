@@ -13,7 +13,6 @@ interface Job {
   readonly permissions?: unknown
   readonly steps?: readonly Step[]
   readonly uses?: string
-  readonly strategy?: { readonly matrix: { readonly shard?: readonly number[] } }
 }
 
 const workflows = filesOf('.github/workflows').map(({ name, text }) => ({
@@ -38,12 +37,11 @@ describe.each(workflows)('$name', ({ text, permissions, jobs: own }) => {
   })
 })
 
-test('every shard of test:all runs each night, and before publishing', () => {
-  const { text, jobs: own } = workflows.find(({ name }) => name === 'test-all') ?? expect.unreachable()
+test('test:all runs each night, and before publishing', () => {
+  const { text } = workflows.find(({ name }) => name === 'test-all') ?? expect.unreachable()
   expect(Object.keys(parse(text).on)).toEqual(expect.arrayContaining(['schedule', 'workflow_call']))
   expect(jobs.find(({ name }) => name === 'test-all')?.uses).toBe('./.github/workflows/test-all.yml')
-  const count = Number(/\.ci\/run --all --shard \$\{\{ matrix\.shard \}\}\/(\d+)/.exec(text)?.[1] ?? expect.unreachable())
-  expect(own['shard']?.strategy?.matrix.shard).toEqual(Array.from({ length: count }, (_, index) => index + 1))
+  expect(text).toContain('run: .ci/run --all\n')
 })
 
 describe('the publish job', () => {

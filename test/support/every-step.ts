@@ -60,9 +60,9 @@ export interface Scenario {
 const maxElapsedMs = 30_000
 /**
  * The maximum number of steps at which each fault is injected. For a call with more steps, the tested steps are evenly
- * spaced. HEADRACE_CASES=all tests every step.
+ * spaced, and the seed shifts them, so successive nightly runs reach all steps. HEADRACE_STEPS=all tests every step.
  */
-const stepsMax: Record<Fault, number> = { 'close': 20, 'abort': 20, 'cut': 8, 'silence': 4, 'silence-and-close': 4 }
+const stepsMax: Record<Fault, number> = { 'close': 12, 'abort': 12, 'cut': 6, 'silence': 2, 'silence-and-close': 3 }
 
 /**
  * Injects the fault at each step of the call, and returns the number of tested steps. At the first step where a check
@@ -71,7 +71,7 @@ const stepsMax: Record<Fault, number> = { 'close': 20, 'abort': 20, 'cut': 8, 's
 export async function injectAtEveryStep(fault: Fault, scenario: Scenario): Promise<number> {
   const { steps } = await runAndCheckLeaks(fault, scenario, Number.POSITIVE_INFINITY)
   if (steps === 0) throw new Error(`The call has no step at which '${fault}' could be injected.`)
-  const stride = process.env['HEADRACE_CASES'] === 'all' ? 1 : Math.ceil(steps / stepsMax[fault])
+  const stride = process.env['HEADRACE_STEPS'] === 'all' ? 1 : Math.ceil(steps / stepsMax[fault])
   let injected = 0
   for (let step = testSeed % stride; step < steps; step += stride, injected += 1) await runAndCheckLeaks(fault, scenario, step)
   return injected

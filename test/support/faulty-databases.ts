@@ -11,7 +11,6 @@ import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import type { Fault } from './every-step.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { sampled } from './sample.ts'
 import { newDatabase } from './shared-servers.ts'
 
 const servers = ['postgres', 'mariadb'] as const
@@ -20,24 +19,13 @@ export type Engine = Server | 'memory' | 'sqlite'
 
 export const isServer = (engine: Engine): engine is Server => engine === 'postgres' || engine === 'mariadb'
 
-export interface FaultCase {
-  readonly engine: Engine
-  readonly fault: Fault
-}
+const casesOf = (engines: readonly Engine[], faults: readonly Fault[]) =>
+  engines.flatMap((engine) => faults.map((fault) => ({ engine, fault })))
 
-/**
- * Returns a sample of the cases that `casesOf` creates for each engine and fault. The faults 'close' and 'abort' have
- * hundreds of steps, so they run against database servers only with HEADRACE_CASES=all.
- */
-export function sampledCases<Case>(casesOf: (faultCase: FaultCase) => Case[]): Case[] {
-  const casesFor = (engines: readonly Engine[], faults: readonly Fault[]): Case[] =>
-    engines.flatMap((engine) => faults.flatMap((fault) => casesOf({ engine, fault })))
-  return [
-    ...sampled(casesFor(['memory', 'sqlite'], ['close', 'abort']), 3),
-    ...sampled(casesFor(servers, ['cut', 'silence', 'silence-and-close']), 1),
-    ...sampled(casesFor(servers, ['close', 'abort']), 0),
-  ]
-}
+export const faultCases = [
+  ...casesOf(['memory', 'sqlite'], ['close', 'abort']),
+  ...casesOf(servers, ['close', 'abort', 'cut', 'silence', 'silence-and-close']),
+]
 
 /** Returns a suffix for a test name that says why the test is skipped, or an empty string if the test runs. */
 export function skipSuffix(engine: Engine): string {

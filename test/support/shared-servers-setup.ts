@@ -15,7 +15,6 @@ import type { TestProject } from 'vitest/node'
 import { testCacheFolder } from '../../src/dev-servers/cache-folder.ts'
 import type { RabbitmqServer } from '../../src/dev-servers/rabbitmq.ts'
 import { type Server, startKafka, startMariadb, startPostgres, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
-import { memoryFolder } from './memory-folder.ts'
 
 declare module 'vitest' {
   interface ProvidedContext {
@@ -42,7 +41,6 @@ const servers: Readonly<Record<string, SharedServer>> = {
       const server = await startPostgres({
         maxConnections: connectionsMax,
         maxPreparedTransactions: preparedMax,
-        parentFolder: memoryFolder(),
         // Autovacuum would start a process for each database every minute, including the hundreds that finished tests have left.
         args: ['-c', 'max_wal_size=256MB', '-c', 'full_page_writes=off', '-c', 'autovacuum=off'],
       })
@@ -64,7 +62,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
     },
   },
   mariadb: {
-    start: () => startMariadb({ settings: { max_connections: connectionsMax }, parentFolder: memoryFolder() }),
+    start: () => startMariadb({ settings: { max_connections: connectionsMax } }),
     async create({ url }, name) {
       const connection = await createConnection(url)
       await connection.query(`create database ${name} character set utf8mb4`)
@@ -76,7 +74,6 @@ const servers: Readonly<Record<string, SharedServer>> = {
     start: () =>
       startRabbitmq({
         virtualHosts,
-        parentFolder: memoryFolder(),
         // When the write-ahead log is full, the broker flushes every quorum queue, and declarations wait until it has finished.
         // With thousands of queues on a busy machine, that takes seconds. A larger log is full less often.
         settings: { 'raft.wal_max_size_bytes': 256 * 1024 ** 2, 'vm_memory_high_watermark.absolute': '2GB' },

@@ -47,6 +47,7 @@ export const roleWithPassword = (name: string, password: string): string =>
   `create role ${name} login password '${password}' in role asks_password`
 
 async function request(path: string, method = 'GET'): Promise<string> {
+  if (inject('sharedServers') === undefined) throw new Error('`npm test` has no servers. Name this file *.ci.test.ts.')
   // A test that blocks the event loop for seconds would not notice that the server has closed an idle connection.
   const response = await fetch(`${inject('sharedServers')}/${path}`, { method, headers: { connection: 'close' } })
   const body = await response.text()

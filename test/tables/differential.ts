@@ -193,21 +193,16 @@ export async function startDifferential(engine: Engine, schemaName: SchemaName) 
   return { differenceAt, counts }
 }
 
-export const schemaNames = Object.keys(schemas) as SchemaName[]
+const schemaNames = Object.keys(schemas) as SchemaName[]
 
 /**
  * Defines a test for each schema, which runs `seedsByDefault` fixed seeds. With HEADRACE_SEEDS=n, each test instead
  * runs n seeds, starting at the seed of the test run.
  */
-export function differentialOn(
-  engine: Engine,
-  seedsByDefault: number,
-  file: string,
-  selectedSchemas: readonly SchemaName[] = schemaNames,
-): void {
+export function differentialOn(engine: Engine, seedsByDefault: number, file: string): void {
   const configuredCount = process.env['HEADRACE_SEEDS']
   const count = Number(configuredCount ?? seedsByDefault)
-  it.each(selectedSchemas)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
+  it.each(schemaNames)('with %s', { timeout: 200_000 + count * 10_000 }, async (name) => {
     const { differenceAt, counts } = await startDifferential(engine, name)
     // The seed also selects which actions a scenario uses, so each schema starts at a different seed.
     const first = configuredCount === undefined ? 1 + 1000 * schemaNames.indexOf(name) : testSeed

@@ -37,19 +37,21 @@ function compareKeysExactly() {
   })
 }
 
-/** The name of each fault, a schema that reveals the fault, and the function that plants it. */
-export const tableFaults: readonly (readonly [name: string, schema: SchemaName, plant: () => MockInstance])[] = [
+/** The name of each fault, the schema and the pinned seed that reveal the fault, and the function that plants it. */
+export const tableFaults: readonly (readonly [name: string, schema: SchemaName, seed: number, plant: () => MockInstance])[] = [
   [
     'validation that accepts outdated reads',
     'checks and ranges',
+    1,
     () => vi.spyOn(SpeculativeRun.prototype, 'isCurrent', 'get').mockReturnValue(true),
   ],
-  ['a write order that ignores foreign keys', 'foreign keys', () => beforePush(({ shape }) => shape.table.links.splice(0))],
-  ['a write order that ignores earlier writes to the row', 'checks and ranges', giveEachWriteItsOwnRow],
+  ['a write order that ignores foreign keys', 'foreign keys', 25, () => beforePush(({ shape }) => shape.table.links.splice(0))],
+  ['a write order that ignores earlier writes to the row', 'checks and ranges', 2, giveEachWriteItsOwnRow],
   [
     'merging that hides a value from a check',
     'checks and ranges',
+    35,
     () => beforePush(({ shape }) => overwrite(shape, { isMergeable: shape.method !== 'insert' && !shape.isRelated })),
   ],
-  ['key matching that ignores the collation', 'case-insensitive keys', compareKeysExactly],
+  ['key matching that ignores the collation', 'case-insensitive keys', 1, compareKeysExactly],
 ]

@@ -16,7 +16,6 @@ import { partsOf } from '../process/processes.ts'
 import { afterTest, codeOf, startForTest, temporaryFolder } from '../support/apps.ts'
 import { bundledMain, plantedBuild } from '../support/planted-build.ts'
 import { newDatabase } from '../support/shared-servers.ts'
-import { sampled } from '../support/sample.ts'
 import { watchFaults } from './planted.ts'
 import { type ScoresOptions, schema, scoresApp } from './scores.ts'
 import { faultsOf, openStream, type TestStream } from './streams.ts'
@@ -81,16 +80,27 @@ test.each([
   }
 })
 
-test('the checker finds a planted lost wake-up', async () => {
+/** Changes a key while its first load is running, and returns what the checker finds. */
+async function changeDuringLoad(options: { readonly main?: string }): Promise<string[]> {
   const { start, loadCount } = nodesOf({})
-  const node = await start([], { main: bundledMain(plantedBuild(temporaryFolder(), watchFaults['lost wake-up'])) })
+  const node = await start([], options)
   await add(node, 'a')
   const opening = openStream(node.url, 'slow')
   await expect.poll(loadCount, { interval: 5 }).toBe(1)
   await add(node, 'slow')
   const stream = await opening
-  await pause(2_000)
-  expect(await check([stream], node)).toEqual(['a watcher of slow ends at 0, and the query returns 1'])
+  if (options.main === undefined) await expect.poll(() => stream.points.at(-1)).toBe(1)
+  else await pause(2_000)
+  return check([stream], node)
+}
+
+test('a watcher gets a change that is committed during its first load', async () => {
+  expect(await changeDuringLoad({})).toEqual([])
+})
+
+test('the checker finds a planted lost wake-up', async () => {
+  const main = bundledMain(plantedBuild(temporaryFolder(), watchFaults['lost wake-up']))
+  expect(await changeDuringLoad({ main })).toEqual(['a watcher of slow ends at 0, and the query returns 1'])
 })
 
 test('a stream whose access check hangs is ended', async () => {
@@ -114,13 +124,9 @@ const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   test.each([
     ['one home', 'SIGSTOP', 1, 1],
-    ...sampled(
-      [
-        ['partitions that share tables', 'SIGKILL', 2, 1],
-        ['shards', 'SIGKILL', 2, 2],
-      ] as const,
-      1,
-    ),
+
+    ['partitions that share tables', 'SIGKILL', 2, 1],
+    ['shards', 'SIGKILL', 2, 2],
   ] as const)(
     'with %s, two nodes share each load, and watchers end at the truth after %s of an owner',
     async (_, signal, partitions, count) => {

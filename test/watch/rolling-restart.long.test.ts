@@ -7,7 +7,6 @@ import { Fleet, Load, timeoutMs } from '../balance/fleet.ts'
 import { get } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
-import { repeatCount } from '../support/sample.ts'
 import { startWatchers } from './many-watchers.ts'
 
 /** The last shelf gets no orders, so its watchers must get no result when they reconnect. */
@@ -16,7 +15,7 @@ const shelves = 21
  * Linux queues at most 4,096 connections for a server. On busy cores, more watchers can overflow that queue, and TCP
  * may then wait for a minute before it tries again.
  */
-const watcherCount = repeatCount({ some: 2_500, all: 10_000 })
+const watcherCount = 2_500
 const missing =
   serverMissing('postgres') ??
   serverMissing('haproxy') ??

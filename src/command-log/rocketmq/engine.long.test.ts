@@ -11,7 +11,6 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { refusingAddress } from '../../../test/support/refusing-address.ts'
-import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { checkStatus, type Route, Session } from '../../connections/rocketmq/session.ts'
 import { rocketmqUrl } from '../../connections/rocketmq/url.ts'
 import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
@@ -42,8 +41,6 @@ import { toRocketmqMessage } from './message.ts'
 import { Positions } from './positions.ts'
 import { BrokerTopic } from './broker-topic.ts'
 import { readNext } from '../../../test/support/log-reader.ts'
-
-const onlyWithAll = repeatCount({ some: 0, all: 1 }) > 0 ? '' : ' (skipped: runs with HEADRACE_CASES=all)'
 
 describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
   let broker: RocketmqServer
@@ -276,7 +273,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
     })
 
     // A broker deletes nothing during its first minute.
-    test.skipIf(onlyWithAll !== '')(`is found after retention has deleted messages${onlyWithAll}`, { timeout: 600_000 }, async () => {
+    test('is found after retention has deleted messages', { timeout: 600_000 }, async () => {
       const server = await startRocketmq({ settings: { mappedFileSizeCommitLog: 1024 ** 2, cleanResourceInterval: 500 } })
       afterTest(() => server.stop())
       const [emptied, withoutPosition] = [await scene(server), await scene(server)]
@@ -403,7 +400,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
     })
   })
 
-  const faults: Fault[] = ['close', 'silence-and-close', ...sampled<Fault>(['cut', 'silence'], 1)]
+  const faults: Fault[] = ['close', 'silence-and-close', 'cut', 'silence']
   test.each(faults)("finishes every call and leaks nothing when the fault '%s' is injected at each step", async (fault) => {
     const app = await newApp(broker)
     await injectAtEveryStep(fault, {
@@ -422,7 +419,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
     })
   })
 
-  test.skipIf(onlyWithAll !== '')(`reads and writes a topic on two brokers${onlyWithAll}`, { timeout: 600_000 }, async () => {
+  test('reads and writes a topic on two brokers', { timeout: 600_000 }, async () => {
     const second = await startRocketmq({ clusterPeer: broker })
     afterTest(() => second.stop())
     const proxy = await startRocketmqProxy(broker)

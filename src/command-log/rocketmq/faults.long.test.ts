@@ -10,7 +10,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { get, headrace, type Node, startNode } from '../../../test/cli/headrace.ts'
 import { partsOf } from '../../../test/process/processes.ts'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { repeatCount, sampled } from '../../../test/support/sample.ts'
+import { isNightly, nightly } from '../../../test/support/tiers.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -103,7 +103,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
   })
 
   // The first two commits may contain only positions.
-  test.each(sampled(['log.after-commit:3', 'log.after-page:1'], 1))(
+  test.each(['log.after-commit:3', 'log.after-page:1'])(
     'neither loses nor repeats a command when the owner is killed at %s',
     async (point) => {
       const { node, send, applied, mustHave } = await scene()
@@ -138,7 +138,6 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const signal = ({ child }: Node, name: NodeJS.Signals): void => {
       for (const pid of [child.pid as number, ...partsOf(child.pid as number, 'owner')]) process.kill(pid, name)
     }
-    const isAll = repeatCount({ some: 0, all: 1 }) > 0
     const faults: (() => Promise<unknown>)[] = [
       async () => {
         // Drop the connections in the middle of requests and responses.
@@ -148,7 +147,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
       },
       async () => {
         broker.pause()
-        await pause(isAll ? 16_000 : 4_000)
+        await pause(isNightly ? 16_000 : 4_000)
         broker.resume()
       },
       async () => {
@@ -168,9 +167,9 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
         }
       },
       () => broker.restart({ hard: true }),
-      ...(isAll ? [() => broker.restart(), () => broker.restart({ hard: true })] : []),
+      ...nightly([() => broker.restart()]),
     ]
-    const [counters, each] = [20, isAll ? 1_000 : 400]
+    const [counters, each] = [20, 400]
     const sent: LogEvent[] = []
     for (const fault of faults) {
       const more = steps(each, counters, 1 + sent.length / counters)

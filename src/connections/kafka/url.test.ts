@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { repeatCount } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import { kafkaLog } from '../../entries/kafka.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { unsupportedNodeReason } from './client.ts'

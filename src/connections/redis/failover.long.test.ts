@@ -64,7 +64,7 @@ function join(context: TestContext, url: string) {
   return { trusts: () => until(() => expect(bus.trustedUntil()).toBeGreaterThan(performance.now())) }
 }
 
-describe.skipIf(missing !== null).concurrent(`a Redis client${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`a Redis client${missing === null ? '' : ` (${missing})`}`, () => {
   it('follows a failover behind one address, and moves its subscription to the new primary', async (context) => {
     const [old, next] = await Promise.all([redis(context), redis(context)])
     const { url, proxy } = await addressOf(context, old.port)

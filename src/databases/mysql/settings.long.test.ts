@@ -7,7 +7,6 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { memoryFolder } from '../../../test/support/memory-folder.ts'
 import { startSteps } from '../../../test/support/tables.ts'
 import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
@@ -51,7 +50,7 @@ describe.skipIf(missing !== null)(`MariaDB with unusual settings${skipSuffix(mis
   let server: Server
   let admin: mysql2.Connection
   beforeAll(async () => {
-    server = await startMariadb({ parentFolder: memoryFolder(), settings: { innodb_log_file_size: '4M', max_allowed_packet: packetBytes } })
+    server = await startMariadb({ settings: { innodb_log_file_size: '4M', max_allowed_packet: packetBytes } })
     admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
     await admin.query('set global sql_safe_updates = 1')
   })

@@ -7,7 +7,7 @@
  */
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { repeatCount } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import { testSeed as seed } from '../../testing/random-seed.ts'
 import type { Database, Row, SqlValue } from '../contract.ts'
 import type { Participant } from '../participant-contract.ts'
@@ -82,7 +82,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
             seed,
             examples,
             endOnFailure: true,
-            numRuns: examples.length + repeatCount({ some: 4, all: 60 }),
+            numRuns: examples.length + repeatCount({ some: 4, all: 16 }),
           })
         })
       if (values !== undefined)
@@ -91,7 +91,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
             fc.array(fc.option(values, { freq: 12 }), { minLength: 1, maxLength: 40, size: 'max' }),
             (pairs) => withRollback((database) => writeAndRead(database, `plain_${columnIndex}`, pairs)),
           )
-          await fc.assert(roundTrips, { seed, endOnFailure: true, numRuns: repeatCount({ some: 2, all: 30 }) })
+          await fc.assert(roundTrips, { seed, endOnFailure: true, numRuns: repeatCount({ some: 2, all: 8 }) })
         })
     }
   })

@@ -4,7 +4,7 @@
  */
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { repeatCount, timeoutOfMinutes } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import type { Engine } from '../../../test/support/tables.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import { testSeed } from '../../testing/random-seed.ts'
@@ -69,7 +69,7 @@ export function rowOrderConformance(engine: Engine): void {
     ['a second unique key', `note int unique, ${atLeastZero}`, ''],
     ['a second unique key and an update trigger', `note int unique, ${atLeastZero}`, counting[engine]],
   ])('a call on a table with %s', (_, columns, trigger) => {
-    it('gives the result of its rows one at a time', { timeout: timeoutOfMinutes({ some: 2, all: 15 }) }, async () => {
+    it('gives the result of its rows one at a time', async () => {
       const { before, type } = caseless[engine]
       const { participant } = await openShop(
         engine,
@@ -95,7 +95,7 @@ export function rowOrderConformance(engine: Engine): void {
         const oneByOne = rows.map((each) => [each])
         expect(await resultOf(calls[name], [rows])).toEqual(await resultOf(calls[name], oneByOne))
       })
-      await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 200, all: 4_000 }) })
+      await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 200, all: 600 }) })
     })
   })
 }

@@ -4,7 +4,6 @@
  */
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { sampledSuite } from '../../../test/support/sampled-suite.ts'
 import { serverMissing, startPgbouncer, type Server } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { homeConformance } from '../test-support/conformance.ts'
@@ -19,29 +18,25 @@ describe.skipIf(missing !== null)(`behind PgBouncer${skipSuffix(missing)}`, { ti
   afterAll(async () => {
     for (const pooler of poolers) await pooler.stop()
   })
-  sampledSuite(8, (runner) =>
-    homeConformance(runner, 'PgBouncer', {
-      databases: ['left'],
-      async create() {
-        const at = await newStore()
-        const pooler = await startPgbouncer({ postgresUrl: at.url, sessionsMax: 4 })
-        poolers.push(pooler)
-        return { ...at, open: (options) => at.openWith({ ...options }, { url: pooler.url }) }
-      },
-    }),
-  )
+  homeConformance({ describe, it }, 'PgBouncer', {
+    databases: ['left'],
+    async create() {
+      const at = await newStore()
+      const pooler = await startPgbouncer({ postgresUrl: at.url, sessionsMax: 4 })
+      poolers.push(pooler)
+      return { ...at, open: (options) => at.openWith({ ...options }, { url: pooler.url }) }
+    },
+  })
 })
 
 describe.skipIf(withoutPostgres !== null)(`with serializable transactions${skipSuffix(withoutPostgres)}`, () => {
-  sampledSuite(8, (runner) =>
-    homeConformance(runner, 'serializable', {
-      databases: ['left'],
-      async create() {
-        const at = await newStore()
-        return { ...at, open: (options) => at.openWith({ ...options }, { isolation: 'serializable' }) }
-      },
-    }),
-  )
+  homeConformance({ describe, it }, 'serializable', {
+    databases: ['left'],
+    async create() {
+      const at = await newStore()
+      return { ...at, open: (options) => at.openWith({ ...options }, { isolation: 'serializable' }) }
+    },
+  })
 })
 
 describe.skipIf(withoutPostgres !== null)(`a server that stops responding${skipSuffix(withoutPostgres)}`, () => {

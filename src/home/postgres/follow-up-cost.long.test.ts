@@ -5,7 +5,6 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { repeatCount } from '../../../test/support/sample.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { firstPage } from '../test-support/harness.ts'
@@ -13,7 +12,7 @@ import * as sql from './follow-up-statements.ts'
 import { store } from './test-support/homes.ts'
 
 const missing = serverMissing('postgres')
-const stored = repeatCount({ some: 60_000, all: 1_000_000 })
+const stored = 60_000
 /** The most rows and pages that one statement may read. A scan of a third of the table or of an index exceeds a limit. */
 const rowsMax = 100
 const pagesMax = 70

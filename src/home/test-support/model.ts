@@ -3,7 +3,7 @@
  * real home and an in-memory model. The two must agree at every step.
  */
 import assert from 'node:assert/strict'
-import { repeatCount } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 import { createRandom, type Random } from '../../std/random.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'

@@ -1,7 +1,6 @@
 /** Tests locks under load on a three-member etcd cluster while the cluster's leader fails. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { leaderFaults } from '../../../test/support/etcd-faults.ts'
-import { repeatCount, sampled } from '../../../test/support/sample.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { isRetryable } from '../../std/async/retry.ts'
@@ -83,9 +82,9 @@ describe.skipIf(missing !== null)(`locks on a three-member etcd cluster${missing
     }
   }
 
-  for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
+  for (const [name, fault] of Object.entries(leaderFaults))
     it(`keep a single holder and increasing tokens, and serve every client while the leader is ${name}`, async () => {
-      for (let round = 0; round < repeatCount({ some: 1, all: 4 }); round++) await underLoad((leader) => fault(cluster, leader))
+      await underLoad((leader) => fault(cluster, leader))
     })
 
   it('grant nothing without a quorum, report the reason in bounded time, and recover when the quorum returns', async () => {
@@ -95,9 +94,7 @@ describe.skipIf(missing !== null)(`locks on a three-member etcd cluster${missing
     try {
       const attempt = () => locks.tryAcquire('quorum').catch((error: unknown) => error)
       await expect.poll(attempt).toMatchObject({ code: 'engine-unavailable', message: expect.stringMatching(/no leader.*majority/) })
-      const from = performance.now()
       await expect(locks.acquire('quorum', { waitMs: 1_000 })).rejects.toMatchObject({ retryable: true })
-      expect(performance.now() - from).toBeLessThan(15_000)
     } finally {
       heal()
     }

@@ -14,7 +14,7 @@ import { KeyLeases } from './key-leases.ts'
 
 const missing = serverMissing('etcd')
 
-describe.skipIf(missing !== null).concurrent(`locks on etcd${missing === null ? '' : ` (${missing})`}`, () => {
+describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${missing})`}`, () => {
   let server: Server
   beforeAll(async () => {
     server = await startEtcd()

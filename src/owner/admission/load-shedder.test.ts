@@ -1,4 +1,4 @@
-/** Table-driven tests of load shedding, on a fake clock. overload.test.ts checks what the callers of a real app receive. */
+/** Table-driven tests of load shedding, on a fake clock. overload.ci.test.ts checks what the callers of a real app receive. */
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { entryFor } from '../../../test/support/commands.ts'

@@ -1,6 +1,6 @@
 /**
  * Tests which stalls start a grace period, during which a backlog is not treated as an overload. These cases depend on
- * the loop iterations before and after the stall. overload.test.ts covers the other cases with real apps.
+ * the loop iterations before and after the stall. overload.ci.test.ts covers the other cases with real apps.
  */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { GracePeriod, type Pressure } from './stall-grace-period.ts'

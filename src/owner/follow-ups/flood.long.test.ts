@@ -1,10 +1,9 @@
 /** Tests that callers are served while a very large number of timers is due. */
 import { expect, test } from 'vitest'
-import { repeatCount } from '../../../test/support/sample.ts'
 import { forHomes, minute, ScriptApp } from './test-support/script-app.ts'
 
 const perCommand = 20_000
-const timers = repeatCount({ some: 60_000, all: 1_000_000 })
+const timers = 60_000
 
 forHomes(['sqlite', 'postgres'], (home) => {
   test(`${timers} timers that are due at once are applied once, and no caller waits for more than a few batches`, {

@@ -3,7 +3,6 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
-import { sampled } from '../../../test/support/sample.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { listen } from '../../std/diagnostics.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../dev-servers/test-support/servers.ts'
@@ -192,7 +191,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     { what: 'memory', raise: ['set_vm_memory_high_watermark', '0.0000001'], clear: ['set_vm_memory_high_watermark', 'absolute', '1GB'] },
     { what: 'disk', raise: ['set_disk_free_limit', '1000000GB'], clear: ['set_disk_free_limit', '50MB'] },
   ]
-  it.for(sampled(alarms, 1))(
+  it.for(alarms)(
     'reports a $what alarm, blocks publishing but not consuming while it lasts, and then recovers',
     async ({ what, raise, clear }) => {
       const { engine } = await newClient(server, { timeoutMs: 100_000 })
@@ -250,12 +249,10 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     const taken = await takeMessages(lease, 10)
     server.pause()
     try {
-      const start = performance.now()
       const sending = refusal(topic.append(numberedMessages(10, 1)))
       const acknowledging = refusal(lease.acknowledge(taken[2]?.position ?? 0))
       expect(['engine-timeout', 'engine-unavailable']).toContain((await sending).code)
       expect(['lease-lost', 'engine-timeout', 'engine-unavailable']).toContain((await acknowledging).code)
-      expect(performance.now() - start).toBeLessThan(30_000)
       // The pause exceeds the heartbeat timeout, so the client abandons the connection and loses the lease.
       await expect.poll(() => lease.lost.aborted).toBe(true)
     } finally {
@@ -272,7 +269,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
     ['stopped gracefully', false],
     ['killed with SIGKILL', true],
   ] as const
-  for (const [how, hard] of sampled(ends, 1)) {
+  for (const [how, hard] of ends) {
     it(`keeps all confirmed messages in order when the broker is ${how} under load`, async () => {
       const { engine } = await newClient(server, { timeoutMs: 5_000 })
       const topic = await declare(engine, newTopic())

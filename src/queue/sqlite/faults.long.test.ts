@@ -14,7 +14,6 @@ import { sqliteQueue } from './engine.ts'
 import { createQueue } from '../index.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../../../test/crash/disk.ts'
 import { LineProcess } from '../../../test/support/line-process.ts'
-import { sampled } from '../../../test/support/sample.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-queue-'))
 const [noStrace, noDisk] = [whyNoStrace(), whyNoSmallDisk()]
@@ -114,10 +113,7 @@ describe.skipIf(noStrace !== null)(`a SQLite queue whose process is killed durin
     const count = callsIn(options.file).filter((line) => line.startsWith('pwrite64')).length
     expect(count).toBeGreaterThan(calls)
     // The step of 7 is coprime to the number of writes per queue call, so the kills hit every write position within a call.
-    const all = Array.from({ length: Math.ceil(count / 7) }, (_, index) => 1 + index * 7)
-    // Three kill points from the middle are always tested, so that some kills fall between the first and the last queue call.
-    const middle = all.splice(Math.floor(all.length / 2) - 1, 3)
-    return [...middle, ...sampled(all, 2)]
+    return Array.from({ length: Math.ceil(count / 7) }, (_, index) => 1 + index * 7)
   }
 
   it('stores all acknowledged appends in order, and stores the append in flight completely or not at all', async () => {

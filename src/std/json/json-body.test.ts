@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { repeatCount } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
 import { jsonDepth, jsonText } from './json-checks.ts'

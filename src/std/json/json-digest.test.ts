@@ -1,6 +1,6 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import { repeatCount } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import { digestOfJson } from './json-digest.ts'
 
 /** Returns a copy of the value in which the properties of every object are reordered. */

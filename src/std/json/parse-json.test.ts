@@ -1,7 +1,7 @@
 import { gzipSync } from 'node:zlib'
 import fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
-import { repeatCount } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import { utf8Of } from './encoding.ts'
 import { errorMessage } from '../errors/thrown-values.ts'
 import { findJsonSyntaxError } from './json-syntax-error.ts'

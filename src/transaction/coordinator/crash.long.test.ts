@@ -18,8 +18,6 @@ import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { type TransactionCrashPointName, transactionCrashPointNames } from '../../std/crash-point.ts'
-import { skipSuffix } from '../../../test/crash/disk.ts'
-import { sampled } from '../../../test/support/sample.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { type Deployment, openDeployment } from './deployment-databases.ts'
@@ -71,13 +69,10 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
 
   const sets: Record<string, { readonly names: readonly string[]; readonly home?: string; readonly visits?: readonly number[] }> = {
     'PostgreSQL and MariaDB': { names: ['p', 'm'] },
-    'MariaDB and PostgreSQL': { names: ['m', 'p'] },
-    'two PostgreSQL databases': { names: ['p', 'q'] },
-    'two MariaDB databases': { names: ['m', 'w'] },
-    'all four': { names: ['p', 'm', 'q', 'w'] },
-    'two, and a third that is home': { names: ['m', 'q', 'p'], home: 'p' },
+    'MariaDB and PostgreSQL': { names: ['m', 'p'], visits: [2] },
+    'all four': { names: ['p', 'm', 'q', 'w'], visits: [2] },
+    'two, and a third that is home': { names: ['m', 'q', 'p'], home: 'p', visits: [2] },
     'SQLite alone': { names: ['s'] },
-    'PostgreSQL and SQLite': { names: ['p', 's'] },
     'PostgreSQL, MariaDB and SQLite': { names: ['p', 'm', 's'], visits: [2] },
   }
   /** The crash points that a transaction with only one database never reaches. */
@@ -87,9 +82,7 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   let from = 0
   const visited = new Set<TransactionCrashPointName>()
 
-  const all = Object.entries(sets)
-  const selected = sampled(all, 1)
-  for (const [title, { names, home, visits = [1, 2] }] of selected) {
+  for (const [title, { names, home, visits = [1, 2] }] of Object.entries(sets)) {
     test(`commits atomically in ${title}, at every crash point of the transaction and of its recovery`, async () => {
       const databases = names.map((name) => places[name] as DatabaseLocation)
       for (const [index, point] of own.entries()) {
@@ -119,8 +112,7 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
     })
   }
 
-  const sampleOnly = selected.length < all.length ? 'skipped: a sample of the cases ran' : null
-  test.skipIf(sampleOnly !== null)(`reaches every crash point${skipSuffix(sampleOnly)}`, () => {
+  test('reaches every crash point', () => {
     expect([...visited].sort()).toEqual([...transactionCrashPointNames].sort())
   })
 

@@ -14,7 +14,6 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { sampled } from '../../../test/support/sample.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
@@ -72,7 +71,7 @@ describe.skipIf(skipReason !== null)(`an fsync that fails in the commit of home$
   afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
   let from = 0
-  for (const names of sampled([['s'], ['p', 's']], 1)) {
+  for (const names of [['s'], ['p', 's']]) {
     test(`is reported as unknown, is not retried, and is resolved by the next process: ${names.join(' and ')}`, async () => {
       const databases = names.map((name) => places()[name])
       const met = new Set<string>()

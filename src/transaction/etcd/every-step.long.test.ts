@@ -3,7 +3,6 @@
  * databases or in none, and the result that its caller receives must be correct.
  */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { sampled } from '../../../test/support/sample.ts'
 import { memory } from '../../entries/memory.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { injectAtEveryStep, type CallResult, type Scenario, type Fault } from '../../../test/support/every-step.ts'
@@ -59,7 +58,7 @@ describe.skipIf(missing !== null)(`a coordinator with its decisions on etcd${mis
   })
   afterAll(() => server.stop())
 
-  for (const fault of sampled(faults, 1))
+  for (const fault of faults)
     it(`survives '${fault}' at every step`, { timeout: 900_000 }, async () => {
       await injectAtEveryStep(fault, sceneOf(server, fault))
     })

@@ -12,7 +12,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { headrace, onlyDocument, temporaryFolder } from '../../../test/cli/headrace.ts'
 import { leaderFaults } from '../../../test/support/etcd-faults.ts'
 import { refusingAddress } from '../../../test/support/refusing-address.ts'
-import { repeatCount, sampled } from '../../../test/support/sample.ts'
+import { repeatCount } from '../../../test/support/tiers.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -99,7 +99,9 @@ describe.skipIf(missing !== null)(`transactions with their decisions in etcd${mi
   const points = [
     ['before-decision', false],
     ['after-decision', true],
-    ...sampled([['between-prepares', false] as const, ['between-commits', true] as const, ['before-forget', true] as const], 1),
+    ['between-prepares', false],
+    ['between-commits', true],
+    ['before-forget', true],
   ] as const
   it.each(points)('are resolved by recovery when the coordinator is killed at %s', async (point, isCommitted) => {
     const id = await killedAt(point)
@@ -194,7 +196,7 @@ describe.skipIf(missing !== null)(`transactions with their decisions in etcd${mi
     expect(onlyDocument(output)).toMatchObject({ verdict: 'commit', branches: [{ state: 'prepared' }, { state: 'prepared' }] })
   })
 
-  for (const [name, fault] of sampled(Object.entries(leaderFaults), 1))
+  for (const [name, fault] of Object.entries(leaderFaults))
     it(`are atomic, and their callers receive correct results, while the etcd leader is ${name}`, async () => {
       // The grace period is short, so that each coordinator aborts transactions of the other coordinators while they wait for etcd.
       const limits = { graceMs: 300, recoveryIntervalMs: 200, transactionsMax: 3 }
@@ -221,7 +223,7 @@ describe.skipIf(missing !== null)(`transactions with their decisions in etcd${mi
         await expect.poll(() => Math.min(...commits.map((done, index) => done - (before[index] ?? 0)))).toBeGreaterThan(10)
       }
       try {
-        for (let round = 0; round < repeatCount({ some: 1, all: 3 }); round++) {
+        for (let round = 0; round < repeatCount({ some: 1, all: 2 }); round++) {
           await waitForProgress()
           const heal = await fault(cluster, await cluster.leader())
           await waitForProgress().finally(heal)

@@ -3,14 +3,13 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { onTestFinished, test } from 'vitest'
-import { sampled } from '../../../test/support/sample.ts'
 import { injectAtEveryStep, type Fault } from '../../../test/support/every-step.ts'
 import { settleAllOrThrow } from '../orchestrator/run-executor.ts'
 import { createHttpClient } from './client.ts'
 
 const faults: Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']
 
-test.each(sampled(faults, 2))("the HTTP client survives '%s' at every step", async (fault) => {
+test.each(faults)("the HTTP client survives '%s' at every step", async (fault) => {
   const server = createServer((_, response) => response.setHeader('content-type', 'application/json').end('{}')).listen(0, '127.0.0.1')
   await once(server, 'listening')
   onTestFinished(() => void server.close())

@@ -4,10 +4,11 @@
  */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { type Engine, isServer, newFile, sampledCases, serverDatabase, skipSuffix } from '../../../test/support/faulty-databases.ts'
+import { type Engine, isServer, newFile, faultCases, serverDatabase, skipSuffix } from '../../../test/support/faulty-databases.ts'
 import { memorySagaLog, MemorySagaStore } from '../../entries/memory.ts'
 import { sqliteSagaLog } from '../../entries/sqlite.ts'
 import { injectAtEveryStep, type Scenario, type Fault } from '../../../test/support/every-step.ts'
+import { everyPair } from '../../../test/support/every-pair.ts'
 import { defineSaga } from '../saga/saga.ts'
 import type { SagaLog } from './log-contract.ts'
 import { createOrchestrator } from './orchestrator.ts'
@@ -104,12 +105,12 @@ const scenes: Record<'orchestrator' | 'log', (logs: Logs, fault: Fault) => Scena
   },
 }
 
-const cases = sampledCases((faultCase) =>
+const cases = faultCases.flatMap((faultCase) =>
   (['orchestrator', 'log'] as const)
     .filter((subject) => !(subject === 'log' && faultCase.fault === 'abort'))
     .map((subject) => ({ ...faultCase, subject })),
 )
-for (const { engine, fault, subject } of cases) {
+for (const { engine, fault, subject } of everyPair(cases, Object.values)) {
   const name = `the ${subject} of sagas survives '${fault}' at every step, on ${engine}${skipSuffix(engine)}`
   test.skipIf(skipSuffix(engine) !== '')(name, { timeout: 900_000 }, async () => {
     const logs = await logsOn(engine)

@@ -14,7 +14,6 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, test } from 'vitest'
-import { sampled } from '../../../test/support/sample.ts'
 import { sqliteSagaLog } from '../../entries/sqlite.ts'
 import { type SagaCrashPointName, sagaCrashPointNames } from '../../std/crash-point.ts'
 import { createRandom } from '../../std/random.ts'
@@ -42,14 +41,13 @@ const folder = mkdtempSync(join(tmpdir(), 'headrace-test-saga-crash-'))
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
 /**
- * Returns the crash points at which to kill the orchestrator. A saga is killed the first time that it reaches each
- * point. Only a sample is tested for later visits to a point, and for TCC and three-phase commit, which run the same
- * code.
+ * Returns the crash points at which to kill the orchestrator. A saga is killed at the first and at the third visit of each
+ * point. TCC and three-phase commit run the same code, so they get one visit per point.
  */
 function killsOf(kind: Kind) {
   const at = (visitOf: (index: number) => number) => sagaCrashPointNames.map((point, index) => ({ index, point, visit: visitOf(index) }))
   const [first, third, alternating] = [at(() => 1), at(() => 3), at((index) => (index % 2 === 0 ? 1 : 3))]
-  return kind === 'saga' ? [...first, ...sampled(third, 2)] : sampled(alternating, 2)
+  return kind === 'saga' ? [...first, ...third] : alternating
 }
 
 describe('an orchestrator that is killed', { timeout }, () => {

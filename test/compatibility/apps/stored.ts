@@ -11,6 +11,7 @@ import { expect, onTestFinished } from 'vitest'
 import { newFolder } from '../../../src/home/sqlite/test-support/homes.ts'
 import { newDatabase } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
+import { makePrivate } from '../permissions.ts'
 import type { Release } from '../releases.ts'
 import { environmentOf, type Layout } from './layouts.ts'
 import { inputs, waiting } from './orders.ts'
@@ -31,6 +32,7 @@ export async function loadStoredApp(release: Release, layout: Layout): Promise<S
   const folder = join(import.meta.dirname, '..', release, 'apps', layout)
   const dataDir = newFolder()
   cpSync(folder, dataDir, { recursive: true, filter: (path) => !/\.(?:sql|json)$/.test(path) })
+  makePrivate(dataDir)
   const environment = await environmentOf(layout, dataDir, async (server) => {
     const url = await newDatabase(server)
     for (const path of [`${server}.sql`, `${server}.prepared.sql`].map((name) => join(folder, name)))

@@ -6,6 +6,7 @@ import { describe, onTestFinished } from 'vitest'
 import { type ServerKind, serverMissing } from '../../../src/dev-servers/binaries.ts'
 import { newDatabase } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
+import { makePrivate } from '../permissions.ts'
 import type { Release } from '../releases.ts'
 
 const pathOf = (release: Release, name: string): string => join(import.meta.dirname, '..', release, 'parts', name)
@@ -16,10 +17,10 @@ export const storedJson = <T>(release: Release, name: string): T => JSON.parse(r
 export function storedFile(release: Release, name: string): string {
   const folder = mkdtempSync(join(tmpdir(), 'headrace-stored-'))
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }))
-  const copy = join(folder, basename(name))
-  copyFileSync(pathOf(release, name), copy)
-  if (existsSync(pathOf(release, `${name}-wal`))) copyFileSync(pathOf(release, `${name}-wal`), `${copy}-wal`)
-  return copy
+  for (const file of [name, `${name}-wal`])
+    if (existsSync(pathOf(release, file))) copyFileSync(pathOf(release, file), join(folder, basename(file)))
+  makePrivate(folder)
+  return join(folder, basename(name))
 }
 
 /** Loads a stored dump into a new database, and returns the URL of that database. */

@@ -1,10 +1,6 @@
-/**
- * Reruns the tests of `test/http` on the fast path. The test files for commands, untrusted input and live queries always run, and
- * the other files are sampled.
- */
+/** Reruns the tests of `test/http` on the fast path. */
 import { readdirSync } from 'node:fs'
 import { afterAll, beforeAll, describe } from 'vitest'
-import { sampled } from '../../support/sample.ts'
 import { pathSelection } from '../path-selection.ts'
 
 beforeAll(() => {
@@ -15,8 +11,7 @@ afterAll(() => {
 })
 
 const folder = new URL('..', import.meta.url)
-const fixed = ['commands.test.ts', 'bad-input.test.ts', 'identify.test.ts', 'untrusted-clients.test.ts', 'watch.test.ts']
-const others = readdirSync(folder).filter((name) => name.endsWith('.test.ts') && !fixed.includes(name))
+const files = readdirSync(folder).filter((name) => name.endsWith('.test.ts'))
 // The query string forces a new import, because this test worker may already have loaded the file.
-for (const file of [...fixed, ...sampled(others.toSorted(), 2)])
-  describe(file, async () => void (await import(`${new URL(file, folder).pathname}?fast-path`)))
+for (const file of files.toSorted())
+  describe(file.replace(/\..*/, ''), async () => void (await import(`${new URL(file, folder).pathname}?fast-path`)))

@@ -4,10 +4,10 @@
  */
 import { test } from 'vitest'
 import { testSeed } from '../../../src/testing/random-seed.ts'
-import { repeatCount } from '../../support/sample.ts'
+import { repeatCount } from '../../support/tiers.ts'
 import { compareRandomVisits } from './random-requests.ts'
 
-const count = Number(process.env['HEADRACE_VISITS'] ?? repeatCount({ some: 1_000, all: 6_000 }))
+const count = Number(process.env['HEADRACE_VISITS'] ?? repeatCount({ some: 1_000, all: 3_000 }))
 
 test('random request sequences get the same responses from the fast path and from Fastify', {
   timeout: 200_000 + count * 100,

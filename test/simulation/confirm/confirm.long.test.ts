@@ -12,7 +12,6 @@ import { expect, test } from 'vitest'
 import { migrationSql, partitionScript } from '../../../src/databases/postgres/system-tables/tables.ts'
 import { postgresQueueSql } from '../../../src/queue/postgres/sql.ts'
 import { serverMissing, startPostgres } from '../../../src/dev-servers/test-support/servers.ts'
-import { sampled } from '../../support/sample.ts'
 import { schemaOf } from '../postgres/schemas.ts'
 import { historyClockSql, withHistoryClock, Replay } from './replay.ts'
 
@@ -65,7 +64,7 @@ const histories = [
   ['one-server', 'follow-ups', 8, 2],
 ] as const
 
-test.skipIf(serverMissing('postgres') !== null).each(sampled(histories, 1))(
+test.skipIf(serverMissing('postgres') !== null).each(histories)(
   'a real PostgreSQL returns the same results as the simulated one: layout %s, component %s, seed %i, partitions %i',
   async (layout, component, seed, partitions) => {
     const { events, violations } = await recordHistory(String(seed), layout, component, String(partitions))

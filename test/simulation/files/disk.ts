@@ -36,7 +36,9 @@ interface SyncPoint {
 }
 
 // Use a RAM disk if there is one. Real fsyncs are not needed, because this module tracks which data counts as synced.
-const root = mkdtempSync(path.join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'headrace-simulation-'))
+const root = mkdtempSync(
+  path.join(process.env['RUNTIME_DIRECTORY'] ?? (existsSync('/dev/shm') ? '/dev/shm' : tmpdir()), 'headrace-simulation-'),
+)
 process.on('exit', () => rmSync(root, { recursive: true, force: true }))
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(2))
 let folders = 0

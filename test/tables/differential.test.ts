@@ -1,7 +1,0 @@
-/** Checks on SQLite that batched table commands have the same results as single statements. */
-import { describe } from 'vitest'
-import { differentialOn } from './differential.ts'
-import { repeatCount } from '../support/sample.ts'
-
-describe('on sqlite a batch has the same results as single statements', () =>
-  differentialOn('sqlite', repeatCount({ some: 2, all: 5 }), 'test/tables/differential.test'))
