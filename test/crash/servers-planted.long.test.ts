@@ -1,7 +1,7 @@
 /**
  * The crash scenarios with database servers that detect planted bugs. CI runs them on the real build. The nightly tier
  * also plants each bug in a copy of the build. Some bugs are invisible to every scenario, because another safeguard masks them.
- * `src/home/servers/two-phase-batch.test.ts` plants those bugs by name instead.
+ * `src/home/servers/two-phase-batch.ci.test.ts` plants those bugs by name instead.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { type FaultName, planted } from './planted.ts'

@@ -237,7 +237,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
       name: 'a database on a server > frozen temporarily: no command is lost, duplicated or partially applied, and nothing stays in doubt',
     },
     {
-      file: 'src/home/servers/two-phase-batch.test.ts',
+      file: 'src/home/servers/two-phase-batch.ci.test.ts',
       name: 'while a committed batch is not yet visible in one database > the promise stays pending while a server lacks the batch',
     },
   ],

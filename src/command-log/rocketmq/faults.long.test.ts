@@ -10,7 +10,7 @@ import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest'
 import { get, headrace, type Node, startNode } from '../../../test/cli/headrace.ts'
 import { partsOf } from '../../../test/process/processes.ts'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { isNightly, nightly } from '../../../test/support/tiers.ts'
+import { nightly } from '../../../test/support/tiers.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { NodeStatus } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -138,36 +138,38 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
     const signal = ({ child }: Node, name: NodeJS.Signals): void => {
       for (const pid of [child.pid as number, ...partsOf(child.pid as number, 'owner')]) process.kill(pid, name)
     }
-    const faults: (() => Promise<unknown>)[] = [
-      async () => {
-        // Drop the connections in the middle of requests and responses.
-        let pieces = 0
-        const stop = proxy.beforeEachPiece(() => ++pieces % 15 === 0 && proxy.drop())
-        await pause(2_000).finally(stop)
-      },
-      async () => {
-        broker.pause()
-        await pause(isNightly ? 16_000 : 4_000)
-        broker.resume()
-      },
-      async () => {
-        const { name, owner } = await roles()
-        signal(owner, 'SIGKILL')
-        await owner.ended
-        await join(name)
-      },
-      async () => {
-        // The paused owner resumes with unacknowledged messages, and does not yet know that another node has replaced it.
-        const { name, owner, other } = await roles()
-        signal(owner, 'SIGSTOP')
-        try {
-          await expect.poll(() => ownerSeenBy(other), pollOptions).toBe(name === 'one' ? 'two' : 'one')
-        } finally {
-          signal(owner, 'SIGCONT')
-        }
-      },
+    const cutConnections = async (): Promise<void> => {
+      // Drop the connections in the middle of requests and responses.
+      let pieces = 0
+      const stop = proxy.beforeEachPiece(() => ++pieces % 15 === 0 && proxy.drop())
+      await pause(2_000).finally(stop)
+    }
+    const pauseBroker = async (): Promise<void> => {
+      broker.pause()
+      await pause(16_000)
+      broker.resume()
+    }
+    const killOwner = async (): Promise<void> => {
+      const { name, owner } = await roles()
+      signal(owner, 'SIGKILL')
+      await owner.ended
+      await join(name)
+    }
+    // The paused owner resumes with unacknowledged messages, and does not yet know that another node has replaced it.
+    const pauseOwner = async (): Promise<void> => {
+      const { name, owner, other } = await roles()
+      signal(owner, 'SIGSTOP')
+      try {
+        await expect.poll(() => ownerSeenBy(other), pollOptions).toBe(name === 'one' ? 'two' : 'one')
+      } finally {
+        signal(owner, 'SIGCONT')
+      }
+    }
+    const faults = [
+      ...nightly([cutConnections, pauseBroker, () => broker.restart()]),
+      killOwner,
+      pauseOwner,
       () => broker.restart({ hard: true }),
-      ...nightly([() => broker.restart()]),
     ]
     const [counters, each] = [20, 400]
     const sent: LogEvent[] = []

@@ -89,7 +89,7 @@ async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
 }
 
 describe('the stock that the flash sale shows', () => {
-  const again = `again: HEADRACE_SEED=${seed} npx vitest run test/demo/shown-stock.test.ts`
+  const again = `again: HEADRACE_SEED=${seed} npx vitest run test/demo/shown-stock.ci.test.ts`
 
   it('never exceeds the stock that was left after the last acknowledged order', async () => {
     const { reads, tooMuch, ends } = await sell(await openSale(buy), buy, seed)
