@@ -15,16 +15,15 @@ const isStale = () => Math.max(...changedAt) > (fs.statSync(path.join(compiled, 
 
 // Tests start several simulations concurrently. Each process compiles into a separate folder, so that no process runs half-written files.
 if (isStale()) {
+  // Delete the old files now. After the compilation, the folder may hold new files that another process is already running.
+  fs.rmSync(compiled, { recursive: true, force: true })
   const draft = `${compiled}-${process.pid}`
   const compiler = path.join(root, 'node_modules/typescript-7/bin/tsc')
   const { status } = spawnSync(process.execPath, [compiler, '-p', source, '--outDir', draft], { stdio: ['ignore', 2, 2] })
   try {
-    if (status === 0 && isStale()) {
-      fs.rmSync(compiled, { recursive: true, force: true })
-      fs.renameSync(draft, compiled)
-    }
+    if (status === 0) fs.renameSync(draft, compiled)
   } catch (error) {
-    // Another process may have finished compiling at the same moment.
+    // Another process may have finished compiling first.
     if (isStale()) throw error
   } finally {
     fs.rmSync(draft, { recursive: true, force: true })
