@@ -52,6 +52,7 @@ describe.skipIf(why !== null)(`a simulated power cut exposes${skipSuffix(why)}`,
     // This is the first story of `power.long.test.ts` with the seed of CI.
     const { broken } = await runPowerCuts(2, new Disk(onTestFinished), dist)
     // The power cut takes commits from home, or the whole file.
-    expect(broken).toContainEqual(expect.stringMatching(/^1 acknowledged is durable: |does not start again: data-diverged/))
+    const finding = /^1 acknowledged is durable: .* the process left nothing of it|does not start again: data-diverged/
+    expect(broken).toContainEqual(expect.stringMatching(finding))
   })
 })
