@@ -55,7 +55,7 @@ if (!/^\d+$/.test(seed) || Number(seed) > seedMax)
   throw new Error(`HEADRACE_SEED must be a whole number from 0 to ${seedMax}, but is "${seed}".`)
 
 /** The files that take minutes. If such a file started last, the other worker would be idle meanwhile. */
-const slowest = /^test\/(?:simulation|docs)\/.*\.(?:ci|long)\.test/
+const slowest = /^test\/(?:alerts|simulation|docs)\/.*\.(?:ci|long)\.test/
 
 /**
  * Runs the files in the same order on every machine, the slowest first. The hash mixes the files that mostly wait with the
