@@ -2,7 +2,7 @@
 import { type Channel, type ChannelListener, channel } from 'node:diagnostics_channel'
 import { afterAll } from 'vitest'
 import { trackTests } from './concurrent.ts'
-import { deleteVirtualHosts } from './shared-servers.ts'
+import { deleteBorrowed } from './shared-servers.ts'
 
 // Keep the channel referenced for the life of the process. If it is garbage-collected and then created again, Node 20 can
 // give Headrace and this file different channels of the same name. This module cannot hold it, because it is reloaded for each file.
@@ -16,4 +16,4 @@ for (const subscriber of [...(kept.attentionChannel._subscribers ?? [])]) kept.a
 // Work that an earlier test left running cannot be removed, but its events can be recognized and ignored.
 trackTests()
 
-afterAll(deleteVirtualHosts)
+afterAll(deleteBorrowed)

@@ -33,6 +33,7 @@ const virtualHosts = Array.from({ length: virtualHostsMax }, (_, number) => name
 interface SharedServer {
   start(): Promise<Server>
   create(server: Server, name: string): Promise<void>
+  drop?(server: Server, name: string): Promise<unknown>
 }
 
 const servers: Readonly<Record<string, SharedServer>> = {
@@ -41,7 +42,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
       const server = await startPostgres({
         maxConnections: connectionsMax,
         maxPreparedTransactions: preparedMax,
-        // Autovacuum would start a process for each database every minute, including the hundreds that finished tests have left.
+        // Autovacuum would start a process for each database every minute.
         args: ['-c', 'max_wal_size=256MB', '-c', 'full_page_writes=off', '-c', 'autovacuum=off'],
       })
       // The server requires a password only from members of the role `asks_password`. See `roleWithPassword`.
@@ -59,6 +60,17 @@ const servers: Readonly<Record<string, SharedServer>> = {
       await client.connect()
       await client.query(`create database ${name}`)
       await client.end()
+    },
+    async drop({ url }, name) {
+      const client = new pg.Client(url)
+      await client.connect()
+      try {
+        // Keep a database that a test has abandoned while in use. Ending its sessions would raise errors in a later file.
+        const users = 'select from pg_stat_activity where datname = $1 union all select from pg_prepared_xacts where database = $1'
+        if ((await client.query(users, [name])).rowCount === 0) await client.query(`drop database if exists ${name}`)
+      } finally {
+        await client.end()
+      }
     },
   },
   mariadb: {
@@ -81,6 +93,7 @@ const servers: Readonly<Record<string, SharedServer>> = {
     async create(_server, name) {
       if (!virtualHosts.includes(name)) throw new Error(`All ${virtualHostsMax} virtual hosts are taken: raise virtualHostsMax.`)
     },
+    drop: (server, name) => (server as RabbitmqServer).ctl('delete_vhost', name),
   },
 }
 
@@ -99,14 +112,15 @@ export default async function setup({ provide }: TestProject): Promise<() => Pro
     return new URL(name, `${server.url.replace(/\/\w*$/, '')}/`).href
   }
 
-  async function deleteVirtualHost(name: string): Promise<void> {
-    const server = (await started.get('rabbitmq')?.server) as RabbitmqServer
-    // A virtual host that remains only slows the run, so a timeout on a busy machine must not fail the test file.
-    await server.ctl('delete_vhost', name).catch((error: unknown) => console.warn(`Could not delete the virtual host ${name}: ${error}`))
+  async function drop(path: string): Promise<void> {
+    const [kind = '', name = ''] = path.split('/')
+    const server = (await started.get(kind)?.server) as Server
+    // What remains only slows the run, so a timeout on a busy machine must not fail the test file.
+    await servers[kind]?.drop?.(server, name).catch((error: unknown) => console.warn(`Could not delete ${path}: ${error}`))
   }
 
   const urlServer = createServer((request, response) => {
-    const handle = request.method === 'DELETE' ? deleteVirtualHost : newUrl
+    const handle = request.method === 'DELETE' ? drop : newUrl
     handle(String(request.url?.slice(1))).then(
       (body) => response.end(body),
       (error: unknown) => response.writeHead(500).end(String(error)),

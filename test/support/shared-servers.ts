@@ -9,7 +9,7 @@ import { inject } from 'vitest'
  * Returns the URL of an empty database that only the caller uses. On MariaDB, XA transaction ids are global to the
  * server, so each test must use a unique deployment name.
  */
-export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => request(kind)
+export const newDatabase = (kind: 'postgres' | 'mariadb'): Promise<string> => (kind === 'postgres' ? borrow(kind) : request(kind))
 
 /** Like `newDatabase('postgres')`, but the database has the given encoding instead of UTF8. */
 export async function newDatabaseIn(encoding: string): Promise<string> {
@@ -22,18 +22,24 @@ export async function newDatabaseIn(encoding: string): Promise<string> {
   return url.href
 }
 
-const virtualHosts: string[] = []
+/** Returns the URL of an empty RabbitMQ virtual host that only the caller uses. */
+export const newVirtualHost = (): Promise<string> => borrow('rabbitmq')
 
-/** Returns the URL of an empty RabbitMQ virtual host that only the caller uses. It is deleted at the end of the test file. */
-export async function newVirtualHost(): Promise<string> {
-  const url = await request('rabbitmq')
-  virtualHosts.push(new URL(url).pathname.slice(1))
+/** The PostgreSQL databases and the virtual hosts of the current test file, as `kind/name`. */
+const borrowed: string[] = []
+
+async function borrow(kind: 'postgres' | 'rabbitmq'): Promise<string> {
+  const url = await request(kind)
+  borrowed.push(kind + new URL(url).pathname)
   return url
 }
 
-/** Deletes the virtual hosts that this process has requested. Idle quorum queues would use CPU time for the rest of the run. */
-export async function deleteVirtualHosts(): Promise<void> {
-  for (const name of virtualHosts.splice(0)) await request(name, 'DELETE')
+/**
+ * Deletes the PostgreSQL databases and the virtual hosts of a finished test file. Otherwise each database would keep 8 MB
+ * of memory, and idle quorum queues would use CPU time, for the rest of the run.
+ */
+export async function deleteBorrowed(): Promise<void> {
+  for (const path of borrowed.splice(0)) await request(path, 'DELETE')
 }
 
 /** Returns the port of the shared Kafka broker. Each test must use its own names for topics, groups and clients. */
