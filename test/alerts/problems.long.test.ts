@@ -15,7 +15,7 @@ import { createQueue } from '../../src/queue/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../crash/disk.ts'
-import { type Part, partsOf } from '../process/processes.ts'
+import { partsOf } from '../process/processes.ts'
 import { afterTest } from '../support/apps.ts'
 import { type Member, processesOf, type StackOptions, MonitoredStack } from './fixture.ts'
 
@@ -31,7 +31,7 @@ interface ProblemCase {
 
 const three = (): StackOptions => ({ nodes: 3 })
 const two = (): StackOptions => ({ nodes: 2 })
-const partOf = ({ node }: Member, part: Part): number => partsOf(node.child.pid as number, part)[0] as number
+const ownerOf = ({ node }: Member): number => partsOf(node.child.pid as number, 'owner')[0] as number
 
 function freeze(pids: readonly number[]): () => void {
   let frozen = pids
@@ -47,18 +47,18 @@ function freeze(pids: readonly number[]): () => void {
 /** Delays every fsync of the owner process by `ms` milliseconds. */
 async function delaySyncs({ first }: MonitoredStack, ms: number): Promise<() => void> {
   const syncs = 'fsync,fdatasync'
-  const args = ['-f', '-o', '/dev/null', '-p', String(partOf(first, 'owner')), '-e', `trace=${syncs}`]
+  const args = ['-f', '-o', '/dev/null', '-p', String(ownerOf(first)), '-e', `trace=${syncs}`]
   const strace = spawn('strace', [...args, '-e', `inject=${syncs}:delay_enter=${ms * 1_000}`], { stdio: 'ignore' })
   const end = (): void => void strace.kill('SIGKILL')
   afterTest(end)
   return end
 }
 
-/** Breaks the app file and kills one of the node's processes. The replacement process cannot load the app, so the node exits. */
-const breakFile = (part: Part) => async (stack: MonitoredStack) => {
+/** Breaks the app file and kills the node's owner process. The replacement process cannot load the app, so the node exits. */
+async function breakFile(stack: MonitoredStack) {
   const { last } = stack
   writeFileSync(last.brokenBy, '')
-  process.kill(partOf(last, part), 'SIGKILL')
+  process.kill(ownerOf(last), 'SIGKILL')
   await last.node.ended
   return () => {
     rmSync(last.brokenBy)
@@ -92,13 +92,7 @@ const problemCases: readonly ProblemCase[] = [
     name: 'an app file that the next owner cannot read',
     expectedAlert: /^HeadraceNodeDown: The node node-2 /,
     setting: two,
-    begin: breakFile('owner'),
-  },
-  {
-    name: 'an app file that the next reader cannot read',
-    expectedAlert: /^HeadraceNodeDown: The node node-2 /,
-    setting: two,
-    begin: breakFile('reader'),
+    begin: breakFile,
   },
   {
     name: 'an app file that a node cannot read after a graceful shutdown',

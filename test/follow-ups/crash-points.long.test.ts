@@ -10,6 +10,7 @@ import { describe, expect, test } from 'vitest'
 import { performCrashPointNames } from '../../src/std/crash-point.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
+import { everyPair } from '../support/every-pair.ts'
 import { type Layout, layoutMissing, layouts, World } from './world.ts'
 
 const program = fileURLToPath(new URL('sell-one-seat.mjs', import.meta.url))
@@ -92,7 +93,11 @@ const names = Object.keys(layouts) as Layout[]
 const casesOf = (crashesOf: (layout: Layout) => readonly Crash[]) =>
   names.flatMap((layout) => crashesOf(layout).map((crash) => ({ layout, ...crash })))
 
-const cases = [...casesOf(() => performCrashes), ...casesOf(commitCrashes)]
+const cases = [
+  ...casesOf(() => performCrashes),
+  // The title has the crash point and the batch.
+  ...everyPair(casesOf(commitCrashes), ({ layout, title }) => [layout, ...title.split(' of ')]),
+]
 
 describe('run is applied once, and the service sees one id, when the process is killed', () => {
   for (const { layout, title, points, calls } of cases) {

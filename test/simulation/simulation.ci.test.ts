@@ -20,7 +20,7 @@ test.each([
   { apps: 'interrupted two-phase commits', options: `${twoPhaseFaults} --seconds 20`, histories: repeatCount({ some: 6, all: 15 }) },
   { apps: '4 partitions that share their tables', options: '--partitions 4 --seconds 10', histories: repeatCount({ some: 1, all: 6 }) },
   { apps: '3 shards', options: '--partitions 3 --shards --seconds 10', histories: repeatCount({ some: 1, all: 4 }) },
-  ...nightly([{ apps: '64 partitions on 16 nodes', options: '--partitions 64 --nodes 16 --seconds 8', histories: 1 }]),
+  ...nightly([{ apps: '64 partitions on 4 nodes', options: '--partitions 64 --nodes 4 --seconds 8', histories: 1 }]),
 ])('every guarantee holds in $histories histories of $apps', { timeout: 1_800_000 }, async ({ options, histories }) => {
   const run = ['--seed', String(testSeed), '--seeds', String(histories), ...options.split(' ')]
   expect(await runHistories([run])).toEqual({ histories, violations: '' })

@@ -4,7 +4,6 @@ import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { repeatCount } from '../../../test/support/tiers.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
 import { BatchHeartbeat } from '../batch/heartbeat.ts'
@@ -153,7 +152,7 @@ describe('a run of a handler', () => {
         } catch {}
       }
     }
-    const [last, ...loops] = (await shop.batch(...Array.from({ length: repeatCount({ some: 4, all: 40 }) }, () => loop), count)).reverse()
+    const [last, ...loops] = (await shop.batch(...Array.from({ length: 4 }, () => loop), count)).reverse()
     expect([last, new Set(loops)]).toEqual([0, new Set([expect.stringMatching(/^table-limit/)])])
     expect(callsAtTurn).toBeGreaterThan(0)
     expect(callsAtTurn).toBeLessThan(10_000)

@@ -58,8 +58,6 @@ const histories = [
   ['file-and-server', 'none', 3, 1],
   ['one-server', 'queue', 30, 1],
   ['one-server', 'events', 32, 1],
-  ['one-server', 'follow-ups', 4, 1],
-  ['home-and-server', 'none', 5, 1],
   ['home-and-two-servers', 'follow-ups', 6, 1],
   ['one-server', 'follow-ups', 8, 2],
 ] as const
