@@ -104,7 +104,9 @@ for (const name of ['sqlite', 'postgres', 'rabbitmq'] as const)
       // The inbox remembers which messages were billed. It must skip both unacknowledged messages that are redelivered and
       // messages that are published again.
       for (const key of keys) await queue.producer.publish('orders', {}, { id: `done-${key}`, key })
-      const bill = createInbox({ engine: shop.engine as 'sqlite', transact }).once(({ id }, database) =>
+      // The stored rows are older than the default retention, and the inbox prunes after a random number of messages.
+      const retentionMs = Number.MAX_SAFE_INTEGER
+      const bill = createInbox({ engine: shop.engine as 'sqlite', transact, retentionMs }).once(({ id }, database) =>
         database.insertMany('billed', [{ id }]),
       )
       const billing = await queue.consumer.run('orders', bill, { group: 'billing' })
