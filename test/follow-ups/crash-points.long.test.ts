@@ -95,7 +95,7 @@ const casesOf = (crashesOf: (layout: Layout) => readonly Crash[]) =>
 
 const cases = [
   ...casesOf(() => performCrashes),
-  // The title has the crash point and the batch.
+  // The dimensions are the layout and the two parts of the title: the crash point, and the command whose batch crashes.
   ...everyPair(casesOf(commitCrashes), ({ layout, title }) => [layout, ...title.split(' of ')]),
 ]
 
