@@ -96,6 +96,30 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
       migration: deferredTrigger,
       ...booked,
     },
+    'a new deferred constraint of a table that a trigger writes': {
+      statements: [
+        plain('a'),
+        'create table c (n integer)',
+        'create function copy() returns trigger language plpgsql as $$ begin delete from c; insert into c values (new.n), (1); return null; end $$',
+        'create trigger copy after insert on a for each row execute function copy()',
+      ],
+      migration: ['alter table c add unique (n) initially deferred'],
+      steps: [write('a', 'insert', { id: 1, n: 1 }), write('a', 'insert', { id: 2, n: 2 })],
+      outcomes: ['violation', null],
+    },
+    'a new deferred constraint of a table that a cascade reaches': {
+      statements: [
+        plain('a'),
+        'insert into a values (1, 1), (2, 2)',
+        'create table c (x integer references a on delete cascade, y integer unique)',
+        'create table d (x integer references a on delete cascade, y integer)',
+        'insert into c values (1, 1)',
+        'insert into d values (2, 1)',
+      ],
+      migration: ['alter table d add foreign key (y) references c (y) initially deferred'],
+      steps: [write('a', 'delete', 1), write('a', 'delete', 2)],
+      outcomes: ['violation', null],
+    },
     'a unique index of a partition': {
       statements: [...partitioned, 'create unique index on part (n)'],
       staysBatched: true,

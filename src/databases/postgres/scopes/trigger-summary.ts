@@ -1,7 +1,7 @@
 /**
  * Remembers which kinds of triggers a database has, so that the end of a command costs no statement where none can
  * matter. PostgreSQL implements every deferrable constraint as a trigger. The summary is read again together with a
- * write, so a migration is noticed within `maxAgeMs`.
+ * write, so a migration is noticed within `maxAgeMs`. Commands with `tables` notice it at once (`catalog/table-version.ts`).
  */
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
 import { settingSourcePattern } from './setting-statements.ts'
