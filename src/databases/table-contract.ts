@@ -120,6 +120,8 @@ export interface TableSchema {
    * the highest value instead.
    */
   readonly sequences: ReadonlyMap<string, string> | null
+  /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
+  readonly autoIncrement?: string | undefined
 }
 
 export interface TableCatalog {

@@ -31,8 +31,8 @@ import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { databaseOf, type MethodCall } from '../sql/database-method-calls.ts'
 import { scopedClient, mysqlMethods } from '../../connections/transaction-scoped-client.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import { idRequestOf, markRow } from '../sql/id-reservation.ts'
-import { IdMarks, type IdMarksHost } from './system-tables/id-marks.ts'
+import { autoIncrementOf, idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
+import { checksMarks, IdMarks, type IdMarksHost } from './system-tables/id-marks.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import type { Result } from '../../connections/mysql/results.ts'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
@@ -363,13 +363,19 @@ export class MysqlBranch implements Branch {
     })
   }
 
-  #send(call: MethodCall, options: RunOptions): Promise<readonly Row[] | number> {
+  async #send(call: MethodCall, options: RunOptions): Promise<readonly Row[] | number> {
+    const run = (changed: MethodCall) => this.#methods.run(changed, this.#connection, options)
+    const runTexts = (texts: readonly string[]) => runAll(this.#connection, texts, this.#host.multiStatements, options)
     const request = idRequestOf(call)
-    if (request === undefined) return this.#methods.run(call, this.#connection, options)
-    this.#wrote = true
-    return this.#idMarks
-      .reserve(request, (statements) => runAll(this.#connection, statements, this.#host.multiStatements, options))
-      .then((mark) => [markRow(mark)])
+    if (request !== undefined) {
+      this.#wrote = true
+      return [markRow(await this.#idMarks.reserve(request, runTexts))]
+    }
+    if (checksMarks(call)) return this.#idMarks.check(call, runTexts)
+    const ids = autoIncrementOf(call)
+    if (ids === undefined) return run(call)
+    const keepsZero = this.#connection.state.sqlMode.has('NO_AUTO_VALUE_ON_ZERO')
+    return run(await this.#idMarks.skipReserved(call as InsertCall, ids, keepsZero, runTexts))
   }
 
   /** Runs the branch's calls one at a time, in order. The first failure is recorded as a vote to abort the transaction. */

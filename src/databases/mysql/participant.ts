@@ -98,6 +98,7 @@ export class MysqlParticipant implements Participant {
   readonly #catalog: TableMetadataCache
   readonly #names: IdentifierQuoter
   readonly #openBranches = new Set<MysqlBranch>()
+  readonly #hasIdMark = new Map<string, boolean>()
   readonly #quote: (text: string) => string
   readonly #lifetime: Lifetime
 
@@ -371,6 +372,7 @@ export class MysqlParticipant implements Participant {
       catalog: this.#catalog,
       mariadb,
       multiStatements: this.#options.multiStatements,
+      hasMark: this.#hasIdMark,
       runOutside: (text) => this.#queryRows(text),
       attach: (gid, attached) => this.#pools.attach(gid, attached),
       rollbackInDoubt: (gid) => this.#rollbackInDoubt(gid),

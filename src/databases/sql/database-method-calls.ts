@@ -18,6 +18,7 @@ import {
   checkUpsertOptions,
 } from './database-method-options.ts'
 import type { OrmOptions, OrmQuery } from '../orm-contract.ts'
+import type { TableSchema } from '../table-contract.ts'
 import type {
   CompiledQuery,
   Database,
@@ -47,12 +48,12 @@ export interface SqlCall extends Template<SqlParameter> {
 
 /**
  * The options that an engine receives for an insert. If `returning` is set, the engine must return rows in the format
- * that `returning.ts` describes.
+ * that `returning.ts` describes. `tables` passes the `schema`, so that new rows skip reserved ids (`id-reservation.ts`).
  */
-export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions>
+export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & { readonly schema?: TableSchema }
 /** For `ownRowsOnly`, see `TableCatalog.knowsOwnRows`. For `locksRows`, see `TableSchema.upsertMayLock`. */
 export type InternalUpsertOptions = UpsertOptions &
-  Partial<ReturningOptions> & { readonly ownRowsOnly?: boolean; readonly locksRows?: boolean }
+  Partial<ReturningOptions> & { readonly ownRowsOnly?: boolean; readonly locksRows?: boolean; readonly schema?: TableSchema }
 
 export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
   | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }

@@ -42,10 +42,11 @@ export const checkSelectOptions = createOptionsCheck('selectIn()', { columns: co
   'rowKey',
   'ownRowsOnly',
 ])
-export const checkInsertOptions = createOptionsCheck('insertMany()', { onConflict, returning: columnList })
+export const checkInsertOptions = createOptionsCheck('insertMany()', { onConflict, returning: columnList }, ['schema'])
 export const checkUpsertOptions = createOptionsCheck('upsertMany()', { add: columnList, insertOnly: columnList, returning: columnList }, [
   'ownRowsOnly',
   'locksRows',
+  'schema',
 ])
 
 /** If a misspelled name were ignored, the intended column would be overwritten. */

@@ -5,14 +5,20 @@
  *
  * Only the engine's transaction knows of savepoints and the commit, so it does the work. The request reaches it as a
  * call of `sql`, which every wrapper of a `Database` passes on, and whose failure fails the batch.
+ *
+ * The engine's own counter knows nothing of the mark. Only DDL or a real row could raise it, and a trial row would fire
+ * triggers and meet constraints. So while the mark is ahead, the inserts of `tables` number their rows themselves.
  */
-import type { ReadDatabase, Row } from '../contract.ts'
+import type { ReadDatabase, Row, SqlValue } from '../contract.ts'
 import type { TableSchema } from '../table-contract.ts'
-import type { MethodCall } from './database-method-calls.ts'
+import type { MethodCall, TableCall } from './database-method-calls.ts'
 
-export interface IdRequest {
+export interface IdColumn {
   readonly table: TableSchema
   readonly column: string
+}
+
+export interface IdRequest extends IdColumn {
   readonly count: number
 }
 
@@ -35,4 +41,26 @@ export const markRow = (mark: bigint): Row => ({ mark })
 export function markAfter(used: readonly unknown[], count: number): bigint {
   const ids = used.map(String).flatMap((value) => (/^\d+$/.test(value) ? [BigInt(value)] : []))
   return ids.reduce((highest, id) => (id > highest ? id : highest), 0n) + BigInt(count)
+}
+
+export type InsertCall<Rows = readonly Row[]> = Extract<TableCall<Rows>, { readonly method: 'insertMany' | 'upsertMany' }>
+
+/** Returns the column that the engine may number, if the call is an insert or an upsert of `tables`. */
+export function autoIncrementOf(call: MethodCall<unknown>): IdColumn | undefined {
+  const table = call.method === 'insertMany' || call.method === 'upsertMany' ? call.options.schema : undefined
+  return table?.autoIncrement === undefined ? undefined : { table, column: table.autoIncrement }
+}
+
+/** Gives ids above `mark` to the rows for which the engine would generate one. */
+export function withIdsAfter(
+  mark: bigint,
+  call: InsertCall,
+  column: string,
+  isGenerated: (id: SqlValue | undefined) => boolean,
+): InsertCall {
+  const given = call.rows.map((row) => row[column])
+  let id = markAfter([mark, ...given], 0)
+  const rows = call.rows.map((row) => (isGenerated(row[column]) ? { ...row, [column]: ++id } : row))
+  if (call.method === 'insertMany' || given[0] !== undefined) return { ...call, rows }
+  return { ...call, rows, options: { ...call.options, insertOnly: [...(call.options.insertOnly ?? []), column] } }
 }

@@ -9,7 +9,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
 import { checkDeferredKeys, hasDeferredKeys } from './deferred-foreign-keys.ts'
 import type { AppFile } from './file.ts'
-import { IdMarks } from './id-marks.ts'
+import { IdMarks, skippingReservedIds } from './id-marks.ts'
 
 /** The operations that home provides to a batch. */
 export interface BatchHooks {
@@ -109,7 +109,8 @@ export class SqliteBatch implements DecidingBatch {
     this.#assertActive(`on '${file.name}'`)
     try {
       const request = idRequestOf(method)
-      return request === undefined ? file.methods.run(method) : packRows([markRow(this.#idMarks.reserve(file, request))])
+      if (request === undefined) return file.methods.run(skippingReservedIds(file, method))
+      return packRows([markRow(this.#idMarks.reserve(file, request))])
     } catch (error) {
       this.#failure ??= error
       throw error

@@ -1,6 +1,15 @@
 /** Stores the high-water marks of `nextId` (`databases/sql/id-reservation.ts`) in the file of their table, for one batch. */
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import { type IdRequest, markAfter } from '../../databases/sql/id-reservation.ts'
+import {
+  autoIncrementOf,
+  type IdColumn,
+  type IdRequest,
+  type InsertCall,
+  markAfter,
+  withIdsAfter,
+} from '../../databases/sql/id-reservation.ts'
+import type { PackedCall } from '../../databases/sqlite/methods/database-methods.ts'
+import { type PackedRows, packRows, unpackRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
 import { asciiLowerCase, quoteIdentifier } from '../../std/text/sql-names.ts'
 import type { AppFile } from './file.ts'
 
@@ -26,22 +35,10 @@ export class IdMarks {
 
   /** Returns the last of the reserved ids. */
   reserve(file: AppFile, request: IdRequest): bigint {
-    const { table, column, count } = request
-    const key = JSON.stringify([file.name, table.identity, column])
+    const key = JSON.stringify([file.name, request.table.identity, request.column])
     try {
-      const used = [
-        this.#raised.get(key)?.value,
-        selectText(
-          file,
-          'select mark from headrace_next_id where table_name = ? and column_name = ?',
-          table.identity,
-          asciiLowerCase(column),
-        ),
-        selectText(file, `select cast(max(${quoteIdentifier(column)}) as text) from ${quoteIdentifier(table.name)}`),
-        counterNameOf(file, request) &&
-          selectText(file, 'select cast(seq as text) from sqlite_sequence where name = ? collate nocase', table.name),
-      ]
-      const mark = { file, request, value: markAfter(used, count) }
+      const used = [this.#raised.get(key)?.value, storedMarkOf(file, request), highestIdOf(file, request)]
+      const mark = { file, request, value: markAfter(used, request.count) }
       store(mark)
       this.#raised.set(key, mark)
       return mark.value
@@ -62,6 +59,35 @@ export class IdMarks {
   }
 }
 
+/** Returns the call with ids for its new rows, if SQLite would give them reserved ids. */
+export function skippingReservedIds(file: AppFile, call: PackedCall): PackedCall {
+  const ids = autoIncrementOf(call)
+  if (ids === undefined) return call
+  const insert = call as InsertCall<PackedRows>
+  const { columns, values } = insert.rows
+  if (columns.includes(ids.column) && !values.includes(null)) return call
+  try {
+    const mark = markAfter([storedMarkOf(file, ids)], 0)
+    if (mark === 0n || mark <= highestIdOf(file, ids)) return call
+    const numbered = withIdsAfter(mark, { ...insert, rows: unpackRows(insert.rows) }, ids.column, (id) => (id ?? null) === null)
+    return { ...numbered, rows: packRows(numbered.rows) }
+  } catch (error) {
+    throw sqliteError(file.name, error)
+  }
+}
+
+const storedMarkOf = (file: AppFile, { table, column }: IdColumn): string | undefined =>
+  selectText(file, 'select mark from headrace_next_id where table_name = ? and column_name = ?', table.identity, asciiLowerCase(column))
+
+/** Returns the id after which SQLite itself continues. */
+function highestIdOf(file: AppFile, ids: IdColumn): bigint {
+  const { table, column } = ids
+  const stored = selectText(file, `select cast(max(${quoteIdentifier(column)}) as text) from ${quoteIdentifier(table.name)}`)
+  const counter =
+    counterNameOf(file, ids) && selectText(file, 'select cast(seq as text) from sqlite_sequence where name = ? collate nocase', table.name)
+  return markAfter([stored, counter], 0)
+}
+
 function store({ file, request, value }: Mark): void {
   const mark = String(value)
   file
@@ -75,7 +101,7 @@ function store({ file, request, value }: Mark): void {
 }
 
 /** Returns the table's name in `sqlite_sequence` if the column may be declared with AUTOINCREMENT. */
-function counterNameOf(file: AppFile, { table, column }: IdRequest): string | undefined {
+function counterNameOf(file: AppFile, { table, column }: IdColumn): string | undefined {
   if (table.primaryKey.join() !== column) return undefined
   const query = `select name from sqlite_master where type = 'table' and name = ? collate nocase and sql like '%autoincrement%'
     and exists (select 1 from sqlite_master where name = 'sqlite_sequence')`

@@ -1,10 +1,10 @@
-/** Tests that `nextId` reserves its ids on MySQL and MariaDB. */
+/** Tests that `nextId` reserves its ids on the database servers. */
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, startSteps } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { table } from '../../index.ts'
-import { idsOf, keeps, nextIdOn, rejects } from './test-support/next-id-conformance.ts'
+import { autoIncrementSchema, declarationsOf, idsOf, keeps, nextIdOn, rejects } from './test-support/next-id-conformance.ts'
 
 const missing = serverMissing('mariadb')
 
@@ -19,5 +19,35 @@ describe.skipIf(missing !== null)(`on mariadb${skipSuffix(missing)}`, { timeout:
     for (const form of ['alone', 'batch', 'alone', 'batch'] as const)
       results.push(...(await Promise.all(owners.map((owner) => owner[form](rejects, keeps, rejects)))).flat())
     expect(new Set(idsOf(results).filter((id) => id >= 100)).size).toBe(24)
+  })
+
+  it('skips the first id that another owner has reserved', async () => {
+    const { handle, runExternal } = await openDatabase('mariadb', autoIncrementSchema('mariadb'))
+    const [one, two] = [
+      await startSteps(declarationsOf(handle), { name: 'one' }),
+      await startSteps(declarationsOf(handle), { name: 'two' }),
+    ]
+    expect(await one.batch(({ appended }) => appended.insert({ code: 1 }))).toEqual([null])
+    expect(await two.batch(keeps, keeps)).toEqual([2, 3])
+    expect(await one.batch(({ appended }) => appended.insert({ code: 2 }))).toEqual([null])
+    expect(await two.batch(keeps)).toEqual([5])
+    expect(await one.batch(({ appended }) => appended.insert({ id: 0, code: 3 }))).toEqual([null])
+    expect(await runExternal('select id from line order by id')).toEqual([{ id: 1 }, { id: 4 }, { id: 6 }])
+  })
+})
+
+const postgresMissing = serverMissing('postgres')
+
+describe.skipIf(postgresMissing !== null)(`on postgres${skipSuffix(postgresMissing)}`, { timeout: 60_000 }, () => {
+  it('refuses a sequence for as long as it has CYCLE', async () => {
+    const { handle, runExternal } = await openDatabase('postgres', 'create table line (id serial primary key)')
+    const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
+    expect(await shop.batch(keeps)).toEqual([1])
+    await runExternal('alter sequence line_id_seq cycle')
+    const refusal = expect.stringMatching(/table-invalid.*ALTER SEQUENCE public.line_id_seq NO CYCLE/)
+    expect(await shop.batch(keeps, ({ line }) => line.insert({ id: 1 }))).toEqual([refusal, null])
+    expect(await shop.alone(keeps)).toEqual([refusal])
+    await runExternal('alter sequence line_id_seq no cycle')
+    expect(await shop.batch(keeps)).toEqual([expect.any(Number)])
   })
 })

@@ -206,9 +206,11 @@ export function sendWrites({ table, method, added, insertOnly, ownRowsOnly, tria
   const { rows, filled } =
     method === 'insert' || method === 'upsert' ? table.insertTimes.fill(table.schema, given) : { rows: given, filled: none }
   switch (method) {
-    case 'insert':
+    case 'insert': {
       if (trial !== null) sentTrials.set(rows, trial)
-      return database.insertMany(name, rows, { onConflict: 'fail' })
+      const options = { onConflict: 'fail', schema: table.schema } as const
+      return database.insertMany(name, rows, options)
+    }
     case 'update':
       return database.updateMany(name, key, rows)
     case 'add':
@@ -219,6 +221,7 @@ export function sendWrites({ table, method, added, insertOnly, ownRowsOnly, tria
         insertOnly: [...insertOnly, ...filled],
         ownRowsOnly,
         locksRows: table.schema.upsertMayLock === true,
+        schema: table.schema,
       }
       return database.upsertMany(name, key, rows, options)
     }

@@ -4,6 +4,7 @@ import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, withoutChecked } from '../../sql/time-defaults.ts'
+import { selectAndCheckMarks } from '../system-tables/id-marks.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
@@ -109,12 +110,13 @@ export const tableCatalog: TableCatalog = {
         checks,
       ),
       sequences: null,
+      autoIncrement: columnMetadata.find((_, index) => /auto_increment/i.test(textOf(columns[index]?.['extra'])))?.name,
     }
   },
 
   async verify(database, tables) {
     const [[triggers], ...definitions] = await Promise.all([
-      runQuery(
+      selectAndCheckMarks(
         database,
         `select ${tables.map(({ name }, index) => `${hasTriggersSql(name)} as t${index}`).join(', ')}${clockColumn(tables, clockSql)}`,
       ),

@@ -7,10 +7,17 @@
  * The branch locks the row at its first reservation, and writes the row once, at its end. A rollback to a savepoint
  * keeps the lock on an existing row, but would remove a row that the branch had inserted. So a missing row is inserted
  * outside of the branch.
+ *
+ * An insert without ids locks the mark too. If the table had no mark at the last look, the insert is sent at once, and
+ * the segment's last query checks that there is still none. A mark that is created after this check sees the insert's
+ * ids in the table's counter.
  */
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { digestOf } from '../../../std/hash.ts'
-import { type IdRequest, markAfter } from '../../sql/id-reservation.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import type { ReadDatabase, Row } from '../../contract.ts'
+import type { MethodCall, SqlCall } from '../../sql/database-method-calls.ts'
+import { type IdColumn, type IdRequest, type InsertCall, markAfter, withIdsAfter } from '../../sql/id-reservation.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { definitionQuery, quoted } from '../catalog/table-metadata.ts'
 import type { Quote } from '../methods/values.ts'
@@ -19,44 +26,88 @@ import type { Layout } from './table-name-layouts.ts'
 export interface IdMarksHost {
   readonly layout: Layout
   readonly quote: Quote
+  /** Whether each mark existed at the last look. All branches share this map. */
+  readonly hasMark: Map<string, boolean>
   /** Runs a statement in autocommit mode, on another connection than the branch's. */
   runOutside(text: string): Promise<unknown>
 }
+
+type RunInBranch = (statements: readonly string[]) => Promise<Result[]>
+
+/** Runs a SELECT without FROM, to which the branch adds its check of the marks. */
+export const selectAndCheckMarks = (database: ReadDatabase, sql: string): Promise<Row[]> =>
+  database.sql(Object.assign([sql], { raw: [sql], isCatalogQuery: true, checksMarks: true }))
+
+export const checksMarks = (call: MethodCall): call is SqlCall => call.method === 'sql' && 'checksMarks' in call.parts
 
 export class IdMarks {
   readonly #host: IdMarksHost
   /** The marks that the branch has raised, keyed by the SQL for their name. */
   readonly #raised = new Map<string, bigint>()
+  /** The table of each mark that an insert has assumed to be missing since the last check. */
+  readonly #assumedMissing = new Map<string, string>()
 
   constructor(host: IdMarksHost) {
     this.#host = host
   }
 
-  /** Returns the last of the reserved ids. `run` runs statements in the branch. */
-  async reserve(request: IdRequest, run: (statements: readonly string[]) => Promise<Result[]>): Promise<bigint> {
-    const { table, column, count } = request
+  /** Returns the last of the reserved ids. */
+  async reserve(request: IdRequest, run: RunInBranch): Promise<bigint> {
     const { epochs, partitionColumn } = this.#host.layout
     const name = this.#nameSql(request)
-    const read = async () => {
-      const results = await run([
-        `select epoch from ${epochs} where ${this.#rowSql(name)} for update`,
-        `select max(${quoted(column)}) as id from ${quoted(table.name).replace('.', '`.`')}`,
-        definitionQuery(table.name),
-      ])
-      return results.map((result) => rowsOf(result)[0])
-    }
-    let rows = await read()
-    if (rows[0] === undefined) {
+    let used = await this.#lock(name, request, run)
+    if (used.mark === undefined) {
+      this.#assumedMissing.delete(name)
       await this.#host.runOutside(
         `insert into ${epochs} (deployment, ${partitionColumn}, epoch) values (${name}, 0, 0) on duplicate key update epoch = epoch`,
       )
-      rows = await read()
+      used = await this.#lock(name, request, run)
     }
-    const [stored, highest, definition] = rows
-    const counter = /^\)[^']*? AUTO_INCREMENT=(\d+)/m.exec(String(definition?.['Create Table']))?.[1] ?? '1'
-    const mark = markAfter([this.#raised.get(name), stored?.['epoch'], highest?.['id'], BigInt(counter) - 1n], count)
+    const mark = markAfter([used.mark, used.highestId], request.count)
     this.#raised.set(name, mark)
     return mark
+  }
+
+  /** Returns the call with ids for its new rows, if AUTO_INCREMENT would give them reserved ids. */
+  async skipReserved(call: InsertCall, ids: IdColumn, keepsZero: boolean, run: RunInBranch): Promise<InsertCall> {
+    const isGenerated = (id: unknown): boolean => (id ?? null) === null || (!keepsZero && String(id) === '0')
+    if (!call.rows.some((row) => isGenerated(row[ids.column]))) return call
+    const name = this.#nameSql(ids)
+    const used = this.#host.hasMark.get(name) === false ? undefined : await this.#lock(name, ids, run)
+    if (used?.mark === undefined) this.#assumedMissing.set(name, ids.table.name)
+    else if (used.mark > used.highestId) return withIdsAfter(used.mark, call, ids.column, isGenerated)
+    return call
+  }
+
+  /** Runs the call of `selectAndCheckMarks`. Throws 'sql-conflict' if a mark exists that an insert has assumed to be missing. */
+  async check(call: SqlCall, run: RunInBranch): Promise<Row[]> {
+    const assumed = [...this.#assumedMissing]
+    this.#assumedMissing.clear()
+    const columns = assumed.map(
+      ([name], at) => `, exists (select 1 from ${this.#host.layout.epochs} where ${this.#rowSql(name)}) as m${at}`,
+    )
+    const rows = rowsOf((await run([[...call.parts, ...columns].join('')]))[0])
+    const found = assumed.filter((_, at) => Number(rows[0]?.[`m${at}`]) === 1)
+    for (const [name] of found) this.#host.hasMark.set(name, true)
+    if (found[0] === undefined) return rows
+    const [, table] = found[0]
+    throw new HeadraceError('sql-conflict', `The table '${table}' has got its first id from nextId(). Try again.`, { details: { table } })
+  }
+
+  /** Locks the mark if it exists. `highestId` is the id after which AUTO_INCREMENT continues. */
+  async #lock(name: string, { table, column }: IdColumn, run: RunInBranch): Promise<{ mark: bigint | undefined; highestId: bigint }> {
+    const results = await run([
+      `select epoch from ${this.#host.layout.epochs} where ${this.#rowSql(name)} for update`,
+      `select max(${quoted(column)}) as id from ${quoted(table.name).replace('.', '`.`')}`,
+      definitionQuery(table.name),
+    ])
+    const [stored, highest, definition] = results.map((result) => rowsOf(result)[0])
+    this.#host.hasMark.set(name, stored !== undefined)
+    const counter = /^\)[^']*? AUTO_INCREMENT=(\d+)/m.exec(String(definition?.['Create Table']))?.[1] ?? '1'
+    return {
+      mark: stored === undefined ? undefined : markAfter([this.#raised.get(name), stored['epoch']], 0),
+      highestId: markAfter([highest?.['id'], BigInt(counter) - 1n], 0),
+    }
   }
 
   /** Returns the statements that store the raised marks. */
@@ -69,7 +120,7 @@ export class IdMarks {
   }
 
   /** The name leaves out the user's own database, so that the mark still applies in a copy of that database. */
-  #nameSql({ table: { identity }, column }: IdRequest): string {
+  #nameSql({ table: { identity }, column }: IdColumn): string {
     const [database, table] = splitTableName(identity)
     const nameOf = (path: string): string => `'next-id:${digestOf(`${path}.${column.toLowerCase()}`)}'`
     return `if(database() = ${this.#host.quote(database ?? '')}, ${nameOf(table)}, ${nameOf(identity)})`

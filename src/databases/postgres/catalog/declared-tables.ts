@@ -3,6 +3,7 @@
  * A write to a table may reach its partitions and inheritance children, so their constraints count as the table's own.
  */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
 import { runQuery, columnSchemasOf } from '../../sql/table-schema.ts'
 import { clockColumn, clockIn, withoutChecked } from '../../sql/time-defaults.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
@@ -168,9 +169,17 @@ export const tableCatalog: TableCatalog = {
     ).then(([row]) => clockIn(row))
   },
 
-  async nextIds(database, { sequences }, column, count) {
+  async nextIds(database, { name, sequences }, column, count) {
     const sequence = sequences?.get(column) ?? null
-    const rows = await database.sql`select nextval(${sequence}::text::regclass) as id from generate_series(1, ${count}::int)`
+    // Unlike a query on pg_sequence, the function also sees an ALTER SEQUENCE for which `nextval` had to wait.
+    const rows = await database.sql`select nextval(oid) as id, (pg_sequence_parameters(oid)).cycle_option as cycles
+      from (select ${sequence}::text::regclass as oid offset 0) as sequence, generate_series(1, ${count}::int)`
+    if (rows[0]?.['cycles'] === true)
+      throw new HeadraceError(
+        'table-invalid',
+        `nextId() would repeat ids of the table '${name}', because its sequence has CYCLE. Run ALTER SEQUENCE ${sequence} NO CYCLE.`,
+        { details: { table: name } },
+      )
     return rows.map(({ id }) => BigInt(id as number))
   },
 }

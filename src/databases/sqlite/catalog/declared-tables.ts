@@ -18,7 +18,7 @@ export const tableCatalog: TableCatalog = {
       versionOf(database),
       database.sql`select * from pragma_table_xinfo(${name}) where hidden <> 1`,
       database.sql`select type, sql from sqlite_master where tbl_name = ${name} collate nocase and sql is not null`,
-      database.sql`select list.partial, json_group_array(json_array(part.name, lower(part.coll))) as parts
+      database.sql`select list.partial, list.origin, json_group_array(json_array(part.name, lower(part.coll))) as parts
         from pragma_index_list(${name}) list, pragma_index_xinfo(list.name) part where list."unique" and part.key group by list.name`,
       database.sql`select lower("table") as parent, json_group_array("from") as own, json_group_array("to") as theirs
         from pragma_foreign_key_list(${name}) group by id`,
@@ -88,6 +88,7 @@ export const tableCatalog: TableCatalog = {
         checks,
       ),
       sequences: null,
+      autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
   },
 

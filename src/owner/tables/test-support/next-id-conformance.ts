@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { temporaryFolder } from '../../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../../test/support/tables.ts'
-import { accept, reject, table } from '../../../index.ts'
+import { accept, type DatabaseHandle, reject, type Tables, table } from '../../../index.ts'
 
 export const keeps: Step = async ({ line }) => accept(await line.nextId())
 export const rejects: Step = async ({ line }) => reject(`id-${await line.nextId()}`)
@@ -29,4 +29,46 @@ export function nextIdOn(engine: Engine): void {
     }
     expect(idsOf(results)).toEqual(results.map((_, index) => index + 1))
   })
+
+  it('skips the reserved ids in inserts and upserts that omit the id, also after a restart', async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const dataDir = temporaryFolder()
+    const omitting: ((tables: Parameters<Step>[0], code: number) => void)[] = [
+      ({ appended }, code) => appended.insert({ code }),
+      ({ appended }, code) => appended.insert({ id: null, code }),
+      ({ byCode }, code) => byCode.upsert({ code, n: 1 }, { add: ['n'] }),
+    ]
+    const reserved: unknown[] = []
+    let count = 0
+    for (const form of ['batch', 'alone'] as const) {
+      const shop = await startSteps(declarationsOf(handle), { dataDir })
+      for (const write of omitting) {
+        const codes = [++count, ++count]
+        expect(
+          await shop[form](
+            ...codes.map(
+              (code): Step =>
+                (tables) =>
+                  write(tables, code),
+            ),
+          ),
+        ).toEqual([null, null])
+        reserved.push(...(await shop[form](keeps, rejects)))
+      }
+      await shop.batch(({ byCode }) => byCode.upsert({ code: 1, n: 1 }))
+      reserved.push(...(await shop[form](keeps)))
+      await shop.app.stop()
+    }
+    const ids = (await runExternal('select id from line order by code')).map(({ id }) => Number(id))
+    expect(ids).toEqual(ids.toSorted((a, b) => a - b))
+    expect(new Set([...ids, ...idsOf(reserved)]).size).toBe(count + reserved.length)
+  })
+}
+
+export const autoIncrementSchema = (engine: Engine): string =>
+  `create table if not exists line (id integer ${engine === 'mariadb' ? 'auto_increment' : ''} primary key, code integer unique, n integer)`
+
+export function declarationsOf(handle: DatabaseHandle): Tables {
+  const lines = table<{ id: number; code: number }>(handle, 'line')
+  return { line: lines.key('id'), appended: lines, byCode: lines.key('code') }
 }
