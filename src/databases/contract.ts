@@ -42,13 +42,11 @@ export interface SelectOptions {
  * - `limit`: the engine may stop after this many rows.
  * - `rowKey`: the columns that identify a row. A locking read then repeats or fails with 'row-locked' rather than miss a row that
  *   another transaction replaces by DELETE and INSERT. With `columns`, its result is not defined.
- * - `ownRowsOnly`: with `rowKey`, returns only rows that this transaction wrote. See `TableCatalog.knowsOwnRows`.
  */
 export type InternalSelectOptions = SelectOptions & {
   readonly keepsKeys?: boolean
   readonly limit?: number | undefined
   readonly rowKey?: readonly string[]
-  readonly ownRowsOnly?: boolean
 }
 
 export interface InsertOptions {

@@ -87,6 +87,8 @@ export interface TableSchema {
   /** True if a write to any table may change which rows of this table are visible, as with a policy that has a subquery. */
   readonly readsOtherRows?: boolean
   readonly hasRowSecurity?: boolean
+  /** True if the table's policies apply to the account, so that two of its connections may see different rows. */
+  readonly hidesRows?: boolean
   /** A string that changes whenever the table's definition changes. */
   readonly version: string
   /** The columns by name, in the order of `select *`. */
@@ -127,11 +129,6 @@ export interface TableSchema {
 export interface TableCatalog {
   /** Set if `verify` cannot afford to check every fact. A schema is then read again after this time. */
   readonly maxAgeMs?: number
-  /**
-   * True if an upsert with the option `ownRowsOnly` fails with a duplicate key rather than change a row that another
-   * transaction wrote, and a locking read with that option omits such a row.
-   */
-  readonly knowsOwnRows?: boolean
   /**
    * Returns true if an UPDATE or DELETE by this key misses a row that another transaction replaces by DELETE and INSERT.
    * Such a write is preceded by a locking read with the option `rowKey`.

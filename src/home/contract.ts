@@ -231,6 +231,8 @@ export interface Batch {
   readonly waiting: ReadonlyMap<string, KnownId>
   /** Returns the batch's connection to the database whose handle has this name. */
   database(name: string): Database
+  /** Returns a reader of a database server's committed rows, outside of the batch's transaction. */
+  committed?(name: string): ReadDatabase | undefined
   /**
    * The error of the first database call that failed since the last rollback to a savepoint, or null if no call failed.
    *

@@ -51,9 +51,9 @@ export interface SqlCall extends Template<SqlParameter> {
  * that `returning.ts` describes. `tables` passes the `schema`, so that new rows skip reserved ids (`id-reservation.ts`).
  */
 export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & { readonly schema?: TableSchema }
-/** For `ownRowsOnly`, see `TableCatalog.knowsOwnRows`. For `locksRows`, see `TableSchema.upsertMayLock`. */
+/** For `locksRows`, see `TableSchema.upsertMayLock`. */
 export type InternalUpsertOptions = UpsertOptions &
-  Partial<ReturningOptions> & { readonly ownRowsOnly?: boolean; readonly locksRows?: boolean; readonly schema?: TableSchema }
+  Partial<ReturningOptions> & { readonly locksRows?: boolean; readonly schema?: TableSchema }
 
 export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
   | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }

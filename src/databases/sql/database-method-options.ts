@@ -36,15 +36,9 @@ function createOptionsCheck(
   }
 }
 
-export const checkSelectOptions = createOptionsCheck('selectIn()', { columns: columnList, lock: boolean }, [
-  'keepsKeys',
-  'limit',
-  'rowKey',
-  'ownRowsOnly',
-])
+export const checkSelectOptions = createOptionsCheck('selectIn()', { columns: columnList, lock: boolean }, ['keepsKeys', 'limit', 'rowKey'])
 export const checkInsertOptions = createOptionsCheck('insertMany()', { onConflict, returning: columnList }, ['schema'])
 export const checkUpsertOptions = createOptionsCheck('upsertMany()', { add: columnList, insertOnly: columnList, returning: columnList }, [
-  'ownRowsOnly',
   'locksRows',
   'schema',
 ])

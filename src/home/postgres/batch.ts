@@ -1,5 +1,5 @@
 /** Implements home's transaction of a batch, for a PostgreSQL database that is home. */
-import type { Database } from '../../databases/contract.ts'
+import type { Database, ReadDatabase } from '../../databases/contract.ts'
 import type { Participant } from '../../databases/participant-contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -58,6 +58,10 @@ export class PostgresBatch implements DecidingBatch {
   database(name: string): Database {
     if (this.#dependencies.names.has(name)) return this.#database
     throw new HeadraceError('internal', `The batch was begun without the database '${name}'.`)
+  }
+
+  committed(): ReadDatabase {
+    return this.#dependencies.participant.reader
   }
 
   get roundTrips(): number {

@@ -13,7 +13,7 @@
  * - A command is not charged with the failure of an unresponsive database. A statement timeout counts against the
  *   command only if the database responds to other requests.
  */
-import type { Database } from '../../databases/contract.ts'
+import type { Database, ReadDatabase } from '../../databases/contract.ts'
 import type { Decision, Participant } from '../../databases/participant-contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { isRetryable } from '../../std/async/retry.ts'
@@ -91,6 +91,10 @@ export class TwoPhaseBatch implements Batch {
     if (server === undefined) return this.#inner.database(name)
     const database = this.#global.database(name)
     return this.#failures.watch(database, server)
+  }
+
+  committed(name: string): ReadDatabase | undefined {
+    return this.#servers.get(name)?.reader ?? this.#inner.committed?.(name)
   }
 
   async waitForRows(ms: number): Promise<void> {

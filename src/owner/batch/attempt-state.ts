@@ -25,7 +25,8 @@ import { InputSnapshot } from './input-snapshots.ts'
 import type { RetryDecision } from '../failures/retry-policy.ts'
 import type { LockContention } from '../failures/lock-contention.ts'
 import { callerId, outcomeOf } from '../outcome.ts'
-import { recordRefusedTrial, type Refusals } from '../tables/missing-rows.ts'
+import { Reruns } from '../tables/doubts.ts'
+import { entryOf } from '../tables/write-buffer.ts'
 import type { TableSchemas } from '../tables/schemas.ts'
 import type { ConstraintViolations } from '../failures/constraint-violations.ts'
 
@@ -99,8 +100,8 @@ export interface AttemptState extends HandlerContext {
   readonly isRetry: boolean
   /** The names of the table commands that turned out to need their own savepoint in this attempt, each with the reason. */
   readonly runsAlone: Map<string, Fallback>
-  /** The failed trials of each command in this attempt. See `tables/missing-rows.ts`. */
-  readonly refusedTrials: Map<Command, Refusals>
+  /** By the position of the command. */
+  readonly reruns: Map<number, Reruns>
   /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */
   readonly waitingKeys: Set<string>
   /**
@@ -147,12 +148,12 @@ export function endScope(
   return batch.endScope?.(isRetry || contention.isActive || commands.some((command) => violations.hasFailed(command)))
 }
 
+export const rerunsOf = ({ reruns }: AttemptState, position: number): Reruns => entryOf(reruns, position, () => new Reruns())
+
 /** Handles a constraint violation by a command that ran alone. Returns false if the command must be run again immediately. */
 export function handleViolation(attempt: AttemptState, command: Command, violation: Violation): boolean {
   const { position, key } = command.entry
-  const retryDecision = recordRefusedTrial(attempt.refusedTrials, command, violation)
-    ? null
-    : attempt.violations.decideRetry(command, violation)
+  const retryDecision = rerunsOf(attempt, position).recordViolation(violation) ? null : attempt.violations.decideRetry(command, violation)
   if (
     [...attempt.remainingSegments, attempt.deferred?.commands ?? []].some((waiting) =>
       waiting.some(({ entry }) => entry.position < position),

@@ -79,7 +79,7 @@ export async function callHandlers(
     mayDefer,
     isRetry,
     runsAlone: new Map(),
-    refusedTrials: new Map(),
+    reruns: new Map(),
     batch,
     results,
     inputs,

@@ -6,7 +6,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { CommandsFailed } from './commands-failed.ts'
 import { validateDecision } from './validate-handler-result.ts'
 import { type ClosableHandles, createClosableHandles } from './closable-database-handles.ts'
-import { isStorageError, isRowLocked, decideRetry, postpone } from '../failures/retry-policy.ts'
+import { isStorageError, isRowLocked, decideRetry, postpone, runAgain, runLater } from '../failures/retry-policy.ts'
 import { readsSnapshot } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
@@ -20,9 +20,6 @@ import {
   skipIfHeldBack,
   externalTimeoutCause,
 } from './attempt-state.ts'
-
-/** Thrown by `run` to have its changes rolled back, and to be called again. */
-export const runAgain = new Error('The command must run again.')
 
 export async function runInSavepoints(
   attempt: AttemptState,
@@ -70,11 +67,11 @@ export async function runInSavepoints(
         throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new CommandsFailed([{ command, error }])
       const violation = violationOf(batch.failure)
       if (violation !== null && readsSnapshot(command)) throw error
-      const isLocked = isRowLocked(batch.failure)
+      const mustWait = error === runLater || isRowLocked(batch.failure)
       await batch.rollbackToSavepoint()
       discardResult(attempt, command)
-      if (error === runAgain && !isLocked) await runInSavepoints(attempt, segmentOf(attempt, [command]), { run })
-      else if (violation === null) recordFailure(attempt, isLocked ? postpone(command, limits) : decideRetry(command, error, limits))
+      if (error === runAgain && !mustWait) await runInSavepoints(attempt, segmentOf(attempt, [command]), { run })
+      else if (violation === null) recordFailure(attempt, mustWait ? postpone(command, limits) : decideRetry(command, error, limits))
       else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), { run })
     }
     attempt.costs.charge([command])

@@ -30,6 +30,10 @@ export const killsMax = 10
 /** The maximum length of the error message that a dead letter stores, in characters. */
 const messageMax = 2_000
 
+/** Thrown around a handler to roll back its changes, and to call it again: in this batch, or in a later one. Neither counts as a failure. */
+export const runAgain = new Error('The command must run again.')
+export const runLater = new Error('The command must run in a later batch.')
+
 /** Errors that recur on every attempt with the same input. */
 const permanentCodes: readonly ErrorCode[] = [
   'handler-died',

@@ -4,12 +4,12 @@
  * applied as a whole, its parts are returned to the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
+import type { ReadDatabase } from '../../databases/contract.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
-import { isInstance } from '../../std/errors/thrown-values.ts'
 import type { Command } from '../command.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
 import { decideRetry } from '../failures/retry-policy.ts'
-import { runAgain, runInSavepoints } from '../batch/run-in-savepoints.ts'
+import { runInSavepoints } from '../batch/run-in-savepoints.ts'
 import { isBatchedWithTables, segmentsBy } from '../batch/split-into-segments.ts'
 import { splitAtViolation } from '../failures/constraint-violations.ts'
 import {
@@ -20,15 +20,15 @@ import {
   inputForHandler,
   recordDecision,
   recordFailure,
+  rerunsOf,
   segmentOf,
   handleViolation,
   skipIfHeldBack,
   submittedOf,
 } from '../batch/attempt-state.ts'
-import { recordFailedTrials } from './missing-rows.ts'
-import { runDirectly, TrialsFailed } from './unbatched-access.ts'
+import { runDirectly } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
-import { BoundTables } from './declared-table-registry.ts'
+import { type BoundTable, BoundTables } from './declared-table-registry.ts'
 import type { SpeculativeRun } from './speculative-handler-run.ts'
 import { TableSegment } from './speculative-executor.ts'
 
@@ -38,7 +38,9 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   const [first] = commands
   if (first === undefined) return
   const isAlone = (command: Command): boolean =>
-    !isBatchedWithTables(command) || attempt.runsAlone.has(command.entry.command) || attempt.refusedTrials.has(command)
+    !isBatchedWithTables(command) ||
+    attempt.runsAlone.has(command.entry.command) ||
+    attempt.reruns.get(command.entry.position)?.mustRunAlone === true
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
   try {
@@ -69,16 +71,12 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const hasSql = !isBatchedWithTables(first)
   const fallback = attempt.runsAlone.get(first.entry.command) ?? { reason: hasSql ? 'databases' : 'violation', table: null, detail: null }
   for (const command of commands) attempt.costs.recordFallback(command, fallback)
+  const committed = ({ databaseName }: BoundTable) => attempt.batch.committed?.(databaseName) as ReadDatabase
   await runInSavepoints(attempt, segmentOf(attempt, commands), {
-    async run(context) {
-      const command = commands.find(({ entry }) => entry.position === context.position) as Command
-      const call = (tables: object) => handler({ ...context, tables })
-      try {
-        return await runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, attempt.refusedTrials.get(command), call)
-      } catch (error) {
-        throw isInstance(error, TrialsFailed) && recordFailedTrials(attempt.refusedTrials, command, error.trials) ? runAgain : error
-      }
-    },
+    run: async (context) =>
+      runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), committed, (tables) =>
+        handler({ ...context, tables }),
+      ),
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
   if (attempt.batch.failure === null) await layout.verify()

@@ -9,7 +9,7 @@
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
-import { type BoundTable, idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import { type BoundTable, idOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { sortByKey } from './key-order.ts'
 import { hasUnknown, type Lookup, type LookupResult, matchIdOf, statementOf, textOf } from './lookups.ts'
 import type { Write } from './row-writes.ts'
@@ -79,7 +79,7 @@ export class CachedTable {
   lockWaveOf({ kind, id }: Lookup, found: LookupResult): number {
     if (kind === 'id' || found === null || !this.#table.isWritable) return 0
     if (kind === 'get' && id !== null && this.verbatim.size === 0) return this.#lockedAt.get(id) ?? 0
-    return ([found].flat() as PredictedRow[]).reduce((last, row) => Math.max(last, this.#lockedAt.get(this.#lockIdOf(row)) ?? 0), 0)
+    return ([found].flat() as PredictedRow[]).reduce((last, row) => Math.max(last, this.#lockedAt.get(nameOf(this.#table, row)) ?? 0), 0)
   }
 
   /** Records the lock that a write will take on a row that is not locked yet. `wave` will send the write. */
@@ -122,7 +122,7 @@ export class CachedTable {
     const [first] = lookups as [Lookup]
     const { kind, columns } = first
     const ids = rows.map((row) => idOf(table, table.key, row))
-    if (table.isWritable) for (const [index, row] of rows.entries()) this.#recordLock(ids[index] ?? this.#lockIdOf(row), wave)
+    if (table.isWritable) for (const [index, row] of rows.entries()) this.#recordLock(nameOf(table, row, ids[index]), wave)
     const wanted = new Set(lookups.map(({ id }) => id))
     const matches = kind === 'get' ? ids : rows.map((row) => idOf(table, columns, row))
     const isComplete = kind === 'get' || rows.length <= findRowsMax
@@ -177,10 +177,6 @@ export class CachedTable {
       this.#table,
     )
     return group.sorted
-  }
-
-  #lockIdOf(row: PredictedRow): string {
-    return idOf(this.#table, this.#table.key, row) ?? spellingOf(this.#table.key, row as Row)
   }
 }
 

@@ -17,6 +17,7 @@ import type { DeclaredTable, TableSchemas } from './schemas.ts'
 export interface BoundTable {
   /** Identifies the database, the table and the key, also across groups of commands. */
   readonly id: string
+  readonly databaseName: string
   readonly database: Database
   readonly catalog: TableCatalog
   readonly schema: TableSchema
@@ -184,6 +185,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
   const id = JSON.stringify([declared.database.name, schema.identity, key, isWritable])
   return {
     id,
+    databaseName: declared.database.name,
     database,
     catalog,
     schema,
@@ -237,6 +239,10 @@ export function spellingOf(columns: readonly string[], row: Row): string {
   const parts = columns.map((name) => [name, typeof row[name], textOf(row[name])])
   return `${'\0'.repeat(columns.length)}${JSON.stringify(parts)}`
 }
+
+/** Returns the row's id, or the spelling of its key if only the database can compare that. */
+export const nameOf = (table: BoundTable, row: PredictedRow, id = idOf(table, table.key, row)): string =>
+  id ?? spellingOf(table.key, row as Row)
 
 function textOf(value: unknown): string {
   if (typeof value !== 'object') return String(value)

@@ -151,6 +151,37 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect([await shop.alone(swap), await shop.valuesOf('plain', 'stored')]).toEqual([[7], [8]])
     })
 
+    it("does not take another program's row for the one that its own SQL creates unless it exists", async () => {
+      const shop = await start(engine)
+      const writes: Record<string, (plain: Parameters<Step>[0], id: string, n: number) => unknown> = {
+        update: (plain, id, n) => plain.update(id, { n }),
+        upsert: (plain, id, n) => plain.upsert({ id, n }),
+        renew: (plain, id, n) => plain.delete(id) ?? plain.insert({ id, n }),
+        throw: (plain, id, n) => plain.update(id, { n }) ?? expect(n).toBe(101),
+      }
+      // The other program inserts in the first run, or after a run in which the row was the handler's own.
+      for (const [id, insertsAt] of [...Object.keys(writes).map((name) => [name, 0] as const), ['upsert2', 1] as const]) {
+        let runs = 0
+        const raise: Step = async ({ plain }, { databases: { database } }) => {
+          const row = await plain.get(id)
+          if (runs++ === insertsAt) await shop.runExternal(`insert into plain (id, n) values ('${id}', 100)`)
+          await database.upsertMany('plain', ['id'], [{ id, tag: 'seen' }])
+          await writes[id.replace('2', '')]?.(plain, id, (row?.n ?? 0) + 1)
+        }
+        expect([await shop.alone(raise), await shop.valuesOf('plain', id)], id).toEqual([[null], [101]])
+      }
+    })
+
+    it('changes a row that its own SQL has created, after an earlier command of the batch has deleted that key', async () => {
+      const shop = await start(engine)
+      await shop.runExternal("insert into plain (id) values ('a')")
+      const create: Step = async ({ plain }, { databases: { database } }) => {
+        if ((await plain.get('a')) === null) await database.sql`insert into plain (id, n) values ('a', 5)`
+        plain.add('a', { n: 1 })
+      }
+      expect([await shop.alone(({ plain }) => plain.delete('a'), create), await shop.valuesOf('plain', 'a')]).toEqual([[null, null], [6]])
+    })
+
     it('overwrites no row if another program takes the first free key several times', async () => {
       const shop = await start(engine)
       const takeSeat: Step = async ({ plain }) => {
@@ -285,15 +316,15 @@ it.skipIf(noMariadb !== null)(`a locking read on MariaDB does not miss a replace
 const noPostgres = serverMissing('postgres')
 
 describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, { timeout: 60_000 }, () => {
-  it('refuses an upsert whose key is rounded to that of a row which the handler has not found', async () => {
-    const { handle } = await openDatabase(
+  it('upserts a row that the handler has not found, because only the upsert rounds the key', async () => {
+    const { handle, runExternal } = await openDatabase(
       'postgres',
       "create table slot (at timestamptz(0) primary key, n integer); insert into slot values ('2030-01-01Z', 0)",
     )
     const shop = await startSteps({ slot: table<{ at: Date }>(handle, 'slot').key('at') })
     const at = new Date('2030-01-01T00:00:00.1Z')
     const step: Step = async ({ slot }) => (await slot.get(at)) ?? slot.upsert({ at, n: 1 })
-    expect(await shop.alone(step)).toEqual([expect.stringMatching(/^sql-failed: .*duplicate key/)])
+    expect([await shop.alone(step), await runExternal('select n from slot')]).toEqual([[null], [{ n: 1 }]])
   })
 
   it('locks the row of an upsert that changes no column, even if another program is just inserting that row', async () => {
@@ -304,6 +335,39 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       return accept(await shop.runExternal('select id from plain for update skip locked'))
     }
     expect(await shop.whileWaiting("insert into plain (id) values ('a')", () => shop.alone(ensure))).toEqual([[]])
+  })
+
+  it('adds to a row that its upsert could not lock, and that another program has deleted since', async () => {
+    const shop = await start('postgres')
+    // A statement-level trigger rules out DO UPDATE.
+    await shop.runExternal(`create function nothing() returns trigger language plpgsql as 'begin return null; end';
+      create trigger nothing after update on plain execute function nothing()`)
+    let isFirst = true
+    const count: Step = async ({ plain, child }) => {
+      plain.upsert({ id: 'a' })
+      await child.get('a')
+      if (isFirst) await shop.runExternal("delete from plain where id = 'a'")
+      isFirst = false
+      plain.add('a', { n: 1 })
+    }
+    const results = await shop.whileWaiting("insert into plain (id) values ('a')", () => shop.alone(count))
+    expect([results, await shop.valuesOf('plain', 'a')]).toEqual([[null], [1]])
+  })
+
+  it("does not let a trigger mark another program's row as deleted", async () => {
+    const shop = await start('postgres')
+    await shop.runExternal(`create function keep() returns trigger language plpgsql as
+      $$ begin update plain set tag = 'deleted' where id = old.id; return null; end $$;
+      create trigger keep before delete on plain for each row execute function keep()`)
+    let isFirst = true
+    const take: Step = async ({ plain }) => {
+      const row = await plain.get('a')
+      if (isFirst) await shop.runExternal("insert into plain (id, n) values ('a', 100)")
+      isFirst = false
+      plain.delete('a')
+      return accept(row?.n ?? 0)
+    }
+    expect(await shop.alone(take)).toEqual([100])
   })
 
   it('upserts a key after a column was dropped, and into a table whose publication forbids updates', async () => {
@@ -359,5 +423,25 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       return accept([(await parted.get('a')).n, (await guarded.get('mine')).n, await guarded.get('theirs')])
     }
     expect([await shop.alone(step), await runExternal('select from plain')]).toEqual([[[2, 0, null]], []])
+  })
+
+  it('refuses to change a row that was missing, if policies hide whose it is', async () => {
+    const { handle, runExternal } = await openDatabase('postgres', `create table note (id text primary key, ${columns})`, 'shop', asOwnRole)
+    await runExternal('alter table note enable row level security, force row level security; create policy open on note using (true)')
+    const shop = await startSteps({ note: table<Row>(handle, 'note').key('id') })
+    const create =
+      (id: string, readsAgain: boolean): Step =>
+      async ({ note }, { databases: { database } }) => {
+        await note.get(id)
+        await database.sql`insert into note (id) values (${id})`
+        if (readsAgain) await note.get(id)
+        note.upsert({ id, n: 1 })
+      }
+    const whilePending: Step = async ({ note }) => accept((await Promise.all([note.get('c'), note.upsert({ id: 'c', n: 1 })]))[0])
+    const renew: Step = async ({ note }) => (await note.get('d')) ?? note.delete('d') ?? note.insert({ id: 'd' })
+    expect(await shop.alone(create('a', false), create('b', true), whilePending, renew)).toEqual([
+      expect.stringMatching(/'note'.*Await get\(\) again/),
+      ...[null, null, null],
+    ])
   })
 })

@@ -2,7 +2,7 @@
  * Represents a single write by a table command's handler. Predicts the effect of the write on its row, and sends writes
  * to the database.
  */
-import type { InternalSelectOptions, Row, SqlValue } from '../../databases/contract.ts'
+import type { InternalSelectOptions, ReadDatabase, Row, SqlValue } from '../../databases/contract.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
@@ -31,32 +31,19 @@ export interface WriteShape {
   readonly sideEffectFallback: Fallback | null
   /** True if the write may be merged with other writes to its row, because the database does not need to see each intermediate version. */
   readonly isMergeable: boolean
-  /** True for an upsert that may change only a row that its own transaction wrote. See `missing-rows.ts`. */
-  readonly ownRowsOnly: boolean
-  readonly trial: Trial | null
+  /** See `missing-rows.ts`. */
+  readonly isTrial: boolean
 }
 
-/** The row of a trial (`missing-rows.ts`). `table` is the `id` of its table, and `name` identifies its key. */
-export interface Trial {
-  readonly table: string
+export interface TableKey {
+  readonly table: BoundTable
   readonly key: Row
-  readonly name: string
-  /** The number of writes that the run had made before. */
-  readonly time: number
-  /** All trials of the run. */
-  readonly ofRun: readonly Trial[]
-  /** The read of the key that was pending at the write. The trial may meet a row that this read has found. */
-  readonly pendingRead: { readonly hasFoundRow: boolean } | undefined
-  /** If the key was never read, the missing keys that it may equal. The trial may meet a row if these are still missing. */
-  readonly aliases: readonly Row[] | null
-  /** All reads that were pending at the write. `aliases` is complete only if each of them has found a row. */
-  readonly otherReads: readonly { readonly hasFoundRow: boolean }[]
-  /** True if an upsert is sent as it is. It fails on a new row too, so its failure does not show that the row existed. */
-  readonly staysUpsert: boolean
 }
 
-/** The trial inserts, by the list of rows that was sent. */
-export const sentTrials = new WeakMap<object, Trial>()
+export const keyOf = ({ key }: BoundTable, row: Row): Row => Object.fromEntries(key.map((column) => [column, row[column] ?? null]))
+
+/** The trials, by the list of rows that was sent. */
+export const sentTrials = new WeakMap<object, TableKey>()
 
 export interface Write {
   readonly shape: WriteShape
@@ -128,8 +115,7 @@ function newShape(
     isRelated,
     sideEffectFallback,
     isMergeable,
-    ownRowsOnly: false,
-    trial: null,
+    isTrial: false,
   }
 }
 
@@ -200,14 +186,14 @@ export function mergeWrites(earlier: Write, later: Write): Write | null {
 }
 
 /** Sends writes that have the same shape to the database as one statement. */
-export function sendWrites({ table, method, added, insertOnly, ownRowsOnly, trial }: WriteShape, given: readonly Row[]): Promise<unknown> {
+export function sendWrites({ table, method, added, insertOnly, isTrial }: WriteShape, given: readonly Row[]): Promise<unknown> {
   const { database, key } = table
   const { name } = table.schema
   const { rows, filled } =
     method === 'insert' || method === 'upsert' ? table.insertTimes.fill(table.schema, given) : { rows: given, filled: none }
   switch (method) {
     case 'insert': {
-      if (trial !== null) sentTrials.set(rows, trial)
+      if (isTrial) sentTrials.set(rows, { table, key: given[0] as Row })
       const options = { onConflict: 'fail', schema: table.schema } as const
       return database.insertMany(name, rows, options)
     }
@@ -219,7 +205,6 @@ export function sendWrites({ table, method, added, insertOnly, ownRowsOnly, tria
       const options = {
         add: added.map((column) => column.name),
         insertOnly: [...insertOnly, ...filled],
-        ownRowsOnly,
         locksRows: table.schema.upsertMayLock === true,
         schema: table.schema,
       }
@@ -237,8 +222,19 @@ export const needsLock = ({ shape, shape: { table } }: Write): boolean =>
   table.catalog.missesReplacedRows?.(table.schema, table.key) === true
 
 /** True for an upsert that changes no column of a stored row, if the database cannot be made to lock that row. */
-export const leavesRowUnlocked = ({ table, method, set, added, ownRowsOnly }: WriteShape): boolean =>
-  method === 'upsert' && set.length + added.length === 0 && !ownRowsOnly && table.schema.upsertMayLock === false
+export const leavesRowUnlocked = ({ table, method, set, added }: WriteShape): boolean =>
+  method === 'upsert' && set.length + added.length === 0 && table.schema.upsertMayLock === false
+
+export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
+  readonly database: ReadDatabase
+  readonly schema: { readonly name: string }
+}
+
+/** Reads the rows that match any condition in `wheres`. All conditions must name the same columns. */
+export function select({ database, schema, key, isWritable }: ReadTable, wheres: readonly Row[], limit?: number): Promise<Row[]> {
+  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key }
+  return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
+}
 
 /** Locks the rows with these keys, so that no other transaction replaces them while a write waits for them. */
 export function lockRows({ database, schema, key }: BoundTable, keys: readonly Row[]): Promise<unknown> {
@@ -247,7 +243,7 @@ export function lockRows({ database, schema, key }: BoundTable, keys: readonly R
 }
 
 /** Converts rows to the column and value arguments that `selectIn` and `deleteIn` expect. */
-export function asArguments(columns: readonly string[], rows: readonly Row[]): [string | readonly string[], SqlValue[] | SqlValue[][]] {
+function asArguments(columns: readonly string[], rows: readonly Row[]): [string | readonly string[], SqlValue[] | SqlValue[][]] {
   const [only] = columns
   if (only !== undefined && columns.length === 1) return [only, rows.map((row) => row[only] as SqlValue)]
   return [columns, rows.map((row) => columns.map((name) => row[name] as SqlValue))]

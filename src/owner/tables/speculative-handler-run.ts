@@ -149,14 +149,14 @@ export class SpeculativeRun extends TableAccess {
   }
 
   protected accept(write: Write): void {
-    // Only a statement of its own shows whether an update or a delete has met a row.
-    if (write.shape.trial !== null && !write.shape.createsRows) this.#fallBack('own-write', write.shape.table)
-    else this.writes.push(write)
+    this.writes.push(write)
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {
     this.#result = result
     this.#hasFailed = hasFailed
+    const [doubt] = hasFailed ? [] : this.missingRows.doubts()
+    if (doubt !== undefined) this.#fallBack('own-write', doubt.table)
     if (hasFailed) this.writes.length = 0
     else if (this.#withoutRow !== null) this.writes = this.writes.filter((write) => this.#withoutRow?.has(write) !== true)
     this.#wake()
@@ -194,11 +194,7 @@ export class SpeculativeRun extends TableAccess {
         }
         row = rowAfter(write, row)
       }
-      if (row !== null) return this.#copyOf(table, row)
-      // A write that was made while this read was pending has not been protected by `missingRows`.
-      const isOnRow = ({ shape, id }: Write): boolean =>
-        shape.table === table && shape.method !== 'insert' && (id === lookup.id || id === null || lookup.id === null)
-      return this.writes.slice(writeCount).some(isOnRow) ? this.#fallBack('own-write', table) : null
+      return row === null ? null : this.#copyOf(table, row)
     }
     const stored = found as readonly PredictedRow[]
     const rows = own.length === 0 || stored.length > findRowsMax ? stored : this.#withOwnWrites(lookup, stored, own)

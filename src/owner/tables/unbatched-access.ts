@@ -3,30 +3,17 @@
  * runs alone under a savepoint.
  */
 import type { Tables } from '../../app/table.ts'
-import type { ReadDatabase, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
+import type { ReadDatabase, SqlValue, Row } from '../../databases/contract.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Binding, BoundTable } from './declared-table-registry.ts'
-import { MissingRows, type Refusals } from './missing-rows.ts'
-import { asArguments, lockRows, needsLock, sendWrites, type Trial, type Write } from './row-writes.ts'
-
-export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
-  readonly database: ReadDatabase
-  readonly schema: { readonly name: string }
-}
-
-/** Reads the rows that match any condition in `wheres`. All conditions must name the same columns. */
-export function select(
-  { database, schema, key, isWritable }: ReadTable,
-  wheres: readonly Row[],
-  limit?: number,
-  ownRowsOnly = false,
-): Promise<Row[]> {
-  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key, ownRowsOnly }
-  return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
-}
+import { deferred } from '../../std/async/deferred.ts'
+import { runAgain } from '../failures/retry-policy.ts'
+import type { Reruns } from './doubts.ts'
+import { type BlindWrite, MissingRows } from './missing-rows.ts'
+import { lockRows, needsLock, type ReadTable, select, sendWrites, type TableKey, type Write } from './row-writes.ts'
 
 /** Converts an id to the type that the database returns: a number if it is a safe integer, and otherwise a bigint. */
 export const idValue = (id: bigint): SqlValue => (id <= Number.MAX_SAFE_INTEGER ? Number(id) : id)
@@ -58,62 +45,48 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
   return Object.fromEntries(handles)
 }
 
-/** Rejects a run whose updates or deletes may have reached rows of another transaction. See `missing-rows.ts`. */
-export class TrialsFailed extends Error {
-  readonly trials: readonly Trial[]
-
-  constructor(trials: readonly Trial[]) {
-    super('Other transactions keep inserting a row that the handler has read as missing.')
-    this.name = 'TrialsFailed'
-    this.trials = trials
-  }
-}
-
 /**
  * Calls a handler and sends each of its writes immediately. The batch records a failed write, so the handler never sees
- * that error. For `hasSql` and `refusals`, see `missing-rows.ts`.
+ * that error. For `hasSql`, see `missing-rows.ts`. For `reruns` and `committed`, see `doubts.ts`.
  */
-export function runDirectly<T>(
+export async function runDirectly<T>(
   bindings: readonly Binding[],
   hasSql: boolean,
-  refusals: Refusals | undefined,
+  reruns: Reruns,
+  committed: (table: BoundTable) => ReadDatabase,
   handler: (tables: object) => Promise<T> | T,
 ): Promise<T> {
-  return new Promise((resolve, reject) => {
-    const access = new DirectAccess(new MissingRows(hasSql, refusals?.failed), resolve as (result: unknown) => void, reject)
-    const call = () => handler(tablesOf(bindings, access))
-    const readKey = (trial: Trial) =>
-      bindings.filter(({ table }) => table.id === trial.table).map(({ table }) => access.get(table, trial.key))
-    access.start(refusals === undefined ? call : () => Promise.all([...refusals.trials].flatMap(readKey)).then(call))
-  })
+  const missingRows = new MissingRows(hasSql, reruns.mayTry)
+  const access = new DirectAccess(missingRows)
+  const call = () => handler(tablesOf(bindings, access))
+  const readKey = ({ table: { id }, key }: TableKey) => bindings.flatMap(({ table }) => (table.id === id ? [access.get(table, key)] : []))
+  access.start(reruns.keys.size === 0 ? call : () => Promise.all([...reruns.keys.values()].flatMap(readKey)).then(call))
+  const { result, hasFailed } = await access.end.promise
+  // Only a run with doubts waits for the counts of its writes.
+  if (missingRows.doubts().length > 0 && (await access.haveWritesSucceeded()))
+    await reruns.settle(missingRows.doubts(), committed).catch((error: unknown) => {
+      if (!hasFailed || error === runAgain) throw error
+    })
+  if (hasFailed) throw result
+  return result as T
 }
 
-/** Sends a trial other than an insert. Resolves with the trial if it may have met the row of another transaction. */
-async function sendTrial({ shape, values }: Write, trial: Trial): Promise<Trial[]> {
+async function sendAndCount(write: Write | BlindWrite): Promise<void> {
+  const { shape, values } = write
   const { table } = shape
-  const { key, aliases, pendingRead } = trial
-  const [ownRows, count, aliasRows] = await Promise.all([
-    table.catalog.knowsOwnRows === true ? select(table, [key], undefined, true) : [],
-    sendWrites(shape, [values]),
-    aliases === null ? null : aliases.length === 0 ? [] : select(table, aliases),
-  ])
-  // An upsert that changes nothing may count no row, although it has met one.
-  const hasMetNoRow = count === 0 && !shape.createsRows
-  const isOtherRow = aliasRows?.length === 0 && trial.otherReads.every(({ hasFoundRow }) => hasFoundRow)
-  return hasMetNoRow || ownRows.length > 0 || isOtherRow || pendingRead?.hasFoundRow === true ? [] : [trial]
+  // A trigger may change a row instead of deleting it, and the database then counts no row.
+  const mayKeepRow = 'count' in write && shape.method === 'delete' && table.schema.sideEffects !== null && table.schema.isLockable === true
+  const [count, kept] = await Promise.all([sendWrites(shape, [values]), mayKeepRow ? select(table, [values]) : []])
+  if ('count' in write) write.count = Number(count) + kept.length
 }
 
 class DirectAccess extends TableAccess {
-  readonly #resolve: (result: unknown) => void
-  readonly #reject: (error: unknown) => void
-  /** One promise for each trial, which resolves with the trial if it has failed. */
-  readonly #failedTrials: Promise<Trial[]>[] = []
+  readonly end = deferred<{ readonly result: unknown; readonly hasFailed: boolean }>()
+  readonly #writes: Promise<boolean>[] = []
   #pendingReads = 0
 
-  constructor(missingRows: MissingRows, resolve: (result: unknown) => void, reject: (error: unknown) => void) {
-    super(missingRows)
-    this.#resolve = resolve
-    this.#reject = reject
+  async haveWritesSucceeded(): Promise<boolean> {
+    return !(await Promise.all(this.#writes)).includes(false)
   }
 
   get hasPendingReads(): boolean {
@@ -121,7 +94,6 @@ class DirectAccess extends TableAccess {
   }
 
   get(table: BoundTable, key: Row): Promise<unknown> {
-    this.missingRows.recordPendingRead(table, key)
     return this.#read({ kind: 'get', table, where: key }, () => directReader.get(table, key))
   }
 
@@ -136,24 +108,20 @@ class DirectAccess extends TableAccess {
     })
   }
 
-  protected accept(write: Write): void {
+  protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
-    const { table, trial } = shape
-    if (needsLock(write) && !this.missingRows.isLocked(write)) lockRows(table, [values]).catch(() => undefined)
-    if (trial === null || shape.method === 'insert') sendWrites(shape, [values]).catch(() => undefined)
+    if (needsLock(write) && !this.missingRows.isLocked(write)) lockRows(shape.table, [values]).catch(() => undefined)
     // The batch records a failed statement.
-    else this.#failedTrials.push(sendTrial(write, trial).catch(() => []))
+    this.#writes.push(
+      sendAndCount(write).then(
+        () => true,
+        () => false,
+      ),
+    )
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {
-    if (hasFailed) this.#reject(result)
-    else if (this.#failedTrials.length === 0) this.#resolve(result)
-    else
-      Promise.all(this.#failedTrials).then((lists) => {
-        const failed = lists.flat()
-        if (failed.length === 0) this.#resolve(result)
-        else this.#reject(new TrialsFailed(failed))
-      }, this.#reject)
+    this.end.resolve({ result, hasFailed })
   }
 
   /**

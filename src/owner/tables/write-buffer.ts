@@ -79,7 +79,7 @@ export function entryOf<K, V>(map: Map<K, V>, key: K, create: () => V): V {
 }
 
 /** Tracks the last statement that used each row id. A null id stands for an unknown row, so it is treated as equal to every other id. */
-class LastUse {
+export class LastUse {
   any = -1
   #ofNull = -1
   readonly #byId = new Map<string, number>()

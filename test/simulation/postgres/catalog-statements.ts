@@ -39,6 +39,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     cascades: false,
     deferred: null,
     hasRowSecurity: false,
+    hidesRows: false,
     readsOtherRows: false,
     sideEffects: null,
   }

@@ -101,6 +101,10 @@ const actions = {
     if ((await store.get(step.id)) === null) await store.insertIgnore(rowOf(step, 0))
     await store.add(step.id, { n: step.amount })
   },
+  ensureCredit: afterGet(async (store, step, row) => {
+    if (row === null) await store.insertIgnore(rowOf(step, 0))
+    await store.update(step.id, { n: (row?.n ?? 0) + step.amount })
+  }),
   async transfer(store, { id, amount }) {
     await store.add(id, { n: -amount })
     await store.add(3 - id, { n: amount })

@@ -108,12 +108,16 @@ export function scenarioOf(seed: number, hasPartitions: boolean): Scenario {
       table === 'read_only' && isCommand
         ? random.pick(['get', 'find', 'glance'] as const)
         : random.pick((writer === 'app' && theme.appActions) || actions)
+    const id = idsOf(group)[random.zipf(2)] as number
+    const amount = name === 'rooms' && action === 'replace' ? 0 : random.between(1, 9)
+    const mayEnsure = action === 'ensure' || action === 'credit'
     return {
-      action: action === 'ensure' && isCommand && !withSql ? 'upsertAdd' : action,
+      action:
+        withSql && mayEnsure && amount % 3 === 0 ? 'ensureCredit' : action === 'ensure' && isCommand && !withSql ? 'upsertAdd' : action,
       table,
       group,
-      id: idsOf(group)[random.zipf(2)] as number,
-      amount: name === 'rooms' && action === 'replace' ? 0 : random.between(1, 9),
+      id,
+      amount,
       isGuarded: isGuarded && action !== 'glance',
       countsVisit: theme.countsVisits === true && action !== 'glance',
       glancesFirst: isGuarded && isCommand && random.chance(0.4),

@@ -72,7 +72,7 @@ const describeQuery = (
   'cascades', exists (select from pg_constraint where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
   'deferred', (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
     where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')),
-  'hasRowSecurity', relrowsecurity,
+  'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
   'sideEffects', case
@@ -92,6 +92,7 @@ interface TableDescription {
   readonly hasInheritors: boolean
   readonly isUtf8: boolean
   readonly hasRowSecurity: boolean
+  readonly hidesRows: boolean
   readonly readsOtherRows: boolean
   readonly columns: readonly {
     readonly name: string
@@ -120,7 +121,6 @@ interface TableDescription {
 }
 
 export const tableCatalog: TableCatalog = {
-  knowsOwnRows: true,
   missesReplacedRows: ({ isLockable }) => isLockable === true,
 
   async describe(database, name) {
@@ -134,6 +134,7 @@ export const tableCatalog: TableCatalog = {
       version: sideEffects !== null || cascades ? version + table.deferrableVersion : version,
       descendants,
       hasRowSecurity: table.hasRowSecurity,
+      hidesRows: table.hidesRows,
       readsOtherRows: table.readsOtherRows,
       columns: columnSchemasOf(
         columns.map((column) => ({

@@ -1,5 +1,5 @@
 /**
- * Makes a statement fail if another transaction has removed or created its row. At READ COMMITTED, the statement would
+ * Makes a statement fail if another transaction has removed its row. At READ COMMITTED, the statement would
  * otherwise succeed with a result that no serial order explains. It fails on the server, because it may have been sent
  * together with COMMIT.
  */
@@ -22,6 +22,3 @@ export function selectWithoutSkipping(table: string, key: readonly string[], cla
     ? `select (headrace_row).* from (select coalesce(t.*) as headrace_row, ${rest}) as locked`
     : `select from (select ${rest}) as locked`
 }
-
-/** True if this transaction wrote the row `t`. No other transaction that is still in progress has visible rows. */
-export const isOwnRow = "txid_status(txid_current() + (t.xmin::text::bigint - txid_current())::bit(32)::int) = 'in progress'"

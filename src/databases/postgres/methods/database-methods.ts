@@ -26,7 +26,7 @@ import type { InternalInsertOptions, SqlCall, TableCall } from '../../sql/databa
 import { microsecondsOf } from '../../../std/precise-dates.ts'
 import { nonKeyColumns, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { type ColumnType, definitionChecksum, primaryKeyChecksum, type TableMetadata, type TableTypes } from '../catalog/table-metadata.ts'
-import { isOwnRow, selectWithoutSkipping } from './concurrent-rows.ts'
+import { selectWithoutSkipping } from './concurrent-rows.ts'
 import { oneByOne, splitIntoRuns } from './repeated-keys.ts'
 import { inColumnCollation, groupsOf, mayHaveDuplicateKeys, collateClause } from './duplicate-keys.ts'
 import { withMoneyAsText } from './money.ts'
@@ -223,9 +223,8 @@ function dropsMicroseconds(call: TableCall, types: TableTypes): boolean {
  * Builds the ORDER BY, LIMIT and locking clauses of a SELECT. Rows are locked in key order, so that two transactions do
  * not deadlock. A query with a limit is not sorted, because it would have to sort all matching rows first.
  */
-function selectSuffix(by: string, { lock, keepsKeys, limit, ownRowsOnly }: InternalSelectOptions): string {
-  const own = ownRowsOnly === true ? ` and ${isOwnRow}` : ''
+function selectSuffix(by: string, { lock, keepsKeys, limit }: InternalSelectOptions): string {
   const locking = lock !== true ? '' : keepsKeys === true ? ' for no key update' : ' for update'
-  if (limit !== undefined) return `${own} limit ${Math.trunc(limit)}${locking}`
-  return locking === '' ? '' : `${own} order by ${by}${locking}`
+  if (limit !== undefined) return ` limit ${Math.trunc(limit)}${locking}`
+  return locking === '' ? '' : ` order by ${by}${locking}`
 }

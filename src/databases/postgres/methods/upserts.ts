@@ -15,7 +15,6 @@ import { numberOf, oneByOne, type Runs, splitIntoRuns } from './repeated-keys.ts
 import { bothInIndexSql, outsideIndexSql, identityOf, isOnColumns, mustRunRowByRow, predicatesOf } from './partial-indexes.ts'
 import { groupsOf, mayHaveDuplicateKeys } from './duplicate-keys.ts'
 import { readAllReturned, type Statement } from './statement.ts'
-import { isOwnRow } from './concurrent-rows.ts'
 import { mergedSelectList, ownIds, parametersOf, type StatementParts, withPositions } from './statement-parts.ts'
 
 const noSuchColumn = '42703'
@@ -41,7 +40,7 @@ export class Upserts {
     options: InternalUpsertOptions,
   ): Statement {
     const { types, uniqueKeys } = metadata
-    const { add = [], returning, ownRowsOnly = false, locksRows = false } = options
+    const { add = [], returning, locksRows = false } = options
     const { given, columns, needsChecksum } = this.#parts.writtenColumns(
       types,
       table,
@@ -72,7 +71,7 @@ export class Upserts {
     }
     const predicates = predicatesOf(uniqueKeys, key)
     const [predicate] = predicates
-    const updatesFirst = ownRowsOnly ? changes.length > 0 : isKnown && predicates.length <= 1 && mayRefuseAmounts(types, rows, added)
+    const updatesFirst = isKnown && predicates.length <= 1 && mayRefuseAmounts(types, rows, added)
 
     const mayCollide = changes.length > 0 && mayHaveDuplicateKeys(key, rows, types)
     // A row may take a unique value that another row gives up, so the order of different keys matters too.
@@ -103,15 +102,12 @@ export class Upserts {
     const index = `(${this.#names.columns(key)})${predicates.length === 0 ? '' : ` where ${predicates.join(' and ')}`}`
     // DO NOTHING does not lock the stored row. DO UPDATE locks it before it evaluates its condition.
     const unchanged = locksRows ? `update set ${quoteIdentifier(noopColumn ?? key[0] ?? '')} = default where false` : 'nothing'
-    // Without ON CONFLICT, the row of another transaction is a duplicate key.
-    const conflict = ownRowsOnly ? '' : `on conflict ${index} do ${changes.length === 0 ? unchanged : `update set ${changes.join(', ')}`}`
+    const conflict = `on conflict ${index} do ${changes.length === 0 ? unchanged : `update set ${changes.join(', ')}`}`
     const position = split.runs.length > 1 && returning !== undefined ? identityOf(uniqueKeys, key) : '1'
     let text = returning === undefined ? `${head}${conflict}` : this.#parts.returning(head, conflict, source, returning, position)
-    const input = { table: target, key, rows, types, aliasOf: set.value }
-    const sameRow = (): string[] => [...conflictConditions(input), ...(ownRowsOnly ? [isOwnRow] : [])]
-    if (ownRowsOnly && !updatesFirst) text = `${head}and not exists (select from ${target} as t where ${sameRow().join(' and ')})`
     if (updatesFirst) {
-      const conditions = sameRow()
+      const input = { table: target, key, rows, types, aliasOf: set.value }
+      const conditions = conflictConditions(input)
       if (predicate !== undefined) conditions.push(bothInIndexSql(input, set.columns, predicate))
       const returned = [
         ...(returning ?? []).map((column) => `t.${this.#names.column(column)}`),
