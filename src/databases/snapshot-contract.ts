@@ -7,7 +7,13 @@ export interface SnapshotSource {
   readonly openMax: number
   /** Takes a connection. The snapshot begins with its first read, and is used for at most `timeoutMs`. */
   open(timeoutMs: number): Promise<Snapshot>
+  openScope(): ReadScope
+  /** True if scopes read on the connections that snapshots hold. */
+  readonly canBlockScopes: boolean
 }
+
+/** Runs the reads of one query without a snapshot. See `Participant.openReadScope`. */
+export type ReadScope = (call: MethodCall) => Promise<readonly Row[] | number>
 
 /** A read-only transaction. The caller waits for each method before it calls the next. */
 export interface Snapshot {
@@ -16,6 +22,8 @@ export interface Snapshot {
    * ran. An error belongs to the first call. A later read then sees the same snapshot, or fails too.
    */
   read(calls: readonly [MethodCall, ...MethodCall[]]): Promise<readonly (readonly Row[] | number)[]>
+  /** The calls so far that may have changed a setting. */
+  readonly settings?: readonly MethodCall[]
   /** Ends the transaction and releases the connection. Never rejects. */
   close(): Promise<void>
 }

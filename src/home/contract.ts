@@ -17,6 +17,7 @@ import type { HeadraceError } from '../std/errors/errors.ts'
 import type { FollowUpChanges, FollowUpOrigin, FollowUpStore } from './follow-up-contract.ts'
 import type { EntrySearch, OutcomeSearch, OutcomeSummary, SearchPage } from './history-contract.ts'
 import type { Partition } from './partition-contract.ts'
+import type { Semaphore } from '../std/async/semaphore.ts'
 
 /** A command that was accepted and has no outcome yet. */
 export interface Entry {
@@ -617,24 +618,27 @@ export type OpenHome = (options: HomeOptions) => Promise<Home>
 export interface Readers {
   /** Returns the read-only connection to the database whose handle has this name. */
   database(name: string): ReadDatabase
-  /** Returns a reader for one query, if reads on this database can change settings. See `Participant.openReadScope`. */
-  openScope?(name: string): ReadDatabase | undefined
-  /** Prepares the snapshots of one query, which may read these databases for `timeoutMs` milliseconds. Default: 'keeps'. */
-  openSnapshots(databases: ReadonlySet<string>, timeoutMs: number, holding?: SnapshotHolding): QuerySnapshots
+  /** Returns the readers for one call of a query's `load`. A snapshot is used for at most `timeoutMs` milliseconds. */
+  openRun(options: { readonly hasSnapshots: boolean; readonly timeoutMs: number; readonly rank: QueryRank | null }): QueryRun
+  /** Limits the outermost queries that keep snapshots by their rank, so that each database has a connection left for other queries. */
+  readonly rankPermits: Semaphore
   /** Reports how many times the connection to home has timed out. If the count has changed, later reads use new connections. */
   observeTimeouts(timeoutCount: number): void
   close(): Promise<void>
 }
 
-/**
- * How a query holds its snapshots. With a function, an idle snapshot may be ended for a waiting query. The next read then
- * calls the function, and never resolves. 'nested' is for a query that a query with 'keeps' has called.
- */
-export type SnapshotHolding = (() => void) | 'keeps' | 'nested'
+/** The priority of a query that has lost a snapshot, or that such a query has called. See `snapshot-permits.ts`. */
+export interface QueryRank {
+  /** The positions of the query's callers, outermost first, and then its own position. They start at 1. */
+  readonly positions: readonly number[]
+  /** Resolves when the outermost query has one of the `rankPermits`, or has ended. */
+  admit(): Promise<unknown>
+}
 
-export interface QuerySnapshots {
-  /** All reads of the returned object see the same commits. Undefined if the database has no snapshots. */
-  database(name: string): ReadDatabase | undefined
+export interface QueryRun {
+  database(name: string): ReadDatabase
+  /** True if a read came after its snapshot had ended. Otherwise all reads of a database have seen the same commits. */
+  readonly isLost: boolean
   /** Releases the connections in the background. */
   close(): void
 }

@@ -1,10 +1,11 @@
 /** Opens the read-only connections that queries use to read an app's databases. */
 import type { ReadDatabase } from '../databases/contract.ts'
 import type { HasSnapshots, SnapshotSource } from '../databases/snapshot-contract.ts'
+import { Semaphore } from '../std/async/semaphore.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { OpenReaders } from './contract.ts'
 import { fileOf, isOnServer } from './file-locations.ts'
-import { snapshotOpener } from './query-snapshots.ts'
+import { runOpener } from './query-snapshots.ts'
 import { openFileReader } from './sqlite/committed-data-reader.ts'
 
 interface Reader {
@@ -41,14 +42,15 @@ export const openReaders: OpenReaders = async ({ dataDir, databases }) => {
     throw error
   }
   const sources = [...readers].flatMap(([name, { snapshots }]) => (snapshots === undefined ? [] : [[name, snapshots] as const]))
+  const database = (name: string): ReadDatabase => {
+    const reader = readers.get(name)
+    if (reader === undefined) throw new HeadraceError('internal', `There is no database '${name}' in this app.`)
+    return reader.database
+  }
   return {
-    database(name) {
-      const reader = readers.get(name)
-      if (reader === undefined) throw new HeadraceError('internal', `There is no database '${name}' in this app.`)
-      return reader.database
-    },
-    openScope: (name) => readers.get(name)?.openScope?.(),
-    openSnapshots: snapshotOpener(new Map(sources)),
+    database,
+    openRun: runOpener(new Map(sources), (name) => readers.get(name)?.openScope?.() ?? database(name)),
+    rankPermits: new Semaphore(Math.max(1, Math.min(...sources.map(([, { openMax }]) => openMax)) - 1)),
     observeTimeouts(timeoutCount) {
       if (timeoutCount !== knownTimeoutCount) for (const reader of readers.values()) reader.markConnectionsSuspect?.()
       knownTimeoutCount = timeoutCount

@@ -25,7 +25,7 @@ async function openBank(engine: Engine, name = 'bank', mapUrl?: (url: string) =>
   return bank
 }
 
-/** Returns a function that runs its argument as a query. The query has the table `accounts` and the database `bank`. */
+/** Returns a function that runs its argument as a query. The query has the database `bank`, and unless it is 'plain' the table `accounts`. */
 async function startQueries(bank: DatabaseHandle) {
   const loads: Load[] = []
   const accounts = table(bank, 'account').key('id')
@@ -35,10 +35,42 @@ async function startQueries(bank: DatabaseHandle) {
     databases: { bank },
     load: (at: number, sources: object) => loads[at]?.(sources),
   }
-  const [patient, hasty] = [query('patient', definition), query('hasty', { ...definition, timeoutMs: 100 })]
+  const queries = {
+    patient: query('patient', { ...definition, timeoutMs: 15_000 }),
+    hasty: query('hasty', { ...definition, timeoutMs: 100 }),
+    keyed: query('keyed', { ...definition, timeoutMs: 15_000, key: String, ttlMs: 1 }),
+    plain: query('plain', { input: z.int(), databases: { bank }, load: definition.load }),
+  }
   const touch = command('touch', { input: z.int(), key: (id) => id, tables: { accounts }, run: () => accept() })
-  const app = await startForTest(defineApp({ name: 'bank', commands: [touch], queries: [patient, hasty], dataDir: temporaryFolder() }))
-  return (load: Load, isHasty = false) => app.query((isHasty ? hasty : patient) as typeof patient, loads.push(load) - 1)
+  const app = await startForTest(
+    defineApp({ name: 'bank', commands: [touch], queries: Object.values(queries), dataDir: temporaryFolder() }),
+  )
+  return (load: Load, kind: keyof typeof queries = 'patient') =>
+    app.query(queries[kind] as typeof queries.patient, loads.includes(load) ? loads.indexOf(load) : loads.push(load) - 1)
+}
+
+type Ask = Awaited<ReturnType<typeof startQueries>>
+
+/** Returns a `load` that adds up both accounts, and waits for `between` after the first. */
+const sumAround =
+  (between: () => unknown): Load =>
+  async ({ accounts }) => {
+    const first = await accounts.get(1)
+    await between()
+    return first.cents + (await accounts.get(2)).cents
+  }
+
+const nested = (ask: Ask, depth: number, innermost: () => unknown): Load =>
+  sumAround(depth === 1 ? innermost : async () => expect(await ask(nested(ask, depth - 1, innermost))).toBe(1_000))
+
+const distinctResults = async (count: number, run: () => Promise<unknown>): Promise<unknown[]> => [
+  ...new Set(await Promise.all(Array.from({ length: count }, run))),
+]
+
+async function openWithReaders(readersMax: number): Promise<TestDatabase> {
+  let url = ''
+  const { runExternal } = await openBank('postgres', 'bank', async (own) => (url = own))
+  return { handle: postgres('bank', { url, readersMax }), runExternal }
 }
 
 const setups: Record<string, () => Promise<TestDatabase>> = {
@@ -77,7 +109,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
     expect(balances).toEqual([500, 500, 500, ['fulfilled', 'rejected', 'fulfilled'], 2])
 
     // Each kind of ending occurs more often than there are connections.
-    const endings = (load: Load, isHasty = false) => Promise.all(Array.from({ length: 20 }, () => codeOf(ask(load, isHasty))))
+    const endings = (load: Load, kind?: 'hasty') => Promise.all(Array.from({ length: 20 }, () => codeOf(ask(load, kind))))
     const throwing: Load = async ({ accounts }) => {
       await accounts.get(1)
       throw new Error(String(accounts.get(2)))
@@ -92,7 +124,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
       await late.promise
       await accounts.get(2)
     }
-    expect(new Set(await endings(hanging, true))).toEqual(new Set(['query-timeout']))
+    expect(new Set(await endings(hanging, 'hasty'))).toEqual(new Set(['query-timeout']))
     late.resolve()
 
     await runExternal(transfer)
@@ -140,8 +172,8 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
     proxy.beforeEachPiece(({ direction, data }) => {
       if (direction === 'up') requests.push(String(data))
     })
-    const snapshots = readers.openSnapshots(new Set(['bank']), 5_000)
-    const read = (id: number) => snapshots.database('bank')?.selectIn('account', 'id', [id]) as Promise<unknown>
+    const snapshots = readers.openRun({ hasSnapshots: true, timeoutMs: 5_000, rank: null })
+    const read = (id: number) => snapshots.database('bank').selectIn('account', 'id', [id])
     await Promise.all([read(1), read(2)])
     // MySQL may first have to check that the server is not read-only.
     expect(requests.filter((request) => !request.includes('@@global.read_only'))).toHaveLength(engine === 'postgres' ? 1 : 2)
@@ -161,6 +193,94 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
       return first.cents + (await accounts.get(2)).cents
     }
     expect(new Set(await Promise.all(Array.from({ length: engine === 'sqlite' ? 17 : 6 }, () => ask(outer))))).toEqual(new Set([1_000]))
+  })
+
+  test('lets a run finish that has lost its snapshot, with its settings, and only then runs again', async () => {
+    const { handle, runExternal } = await openWithReaders(1)
+    await runExternal('create schema other; create table other.account as select 1 as id, 7 as cents')
+    const ask = await startQueries(handle)
+    const [hasRead, hasYielded] = [deferred<void>(), deferred<void>()]
+    const steps: unknown[] = []
+    const losing = ask(async ({ accounts, bank }) => {
+      steps.push('start')
+      await bank.sql`select set_config('search_path', 'other', false)`
+      hasRead.resolve()
+      await hasYielded.promise
+      steps.push((await accounts.get(1)).cents)
+      if (steps.length === 2) throw new Error('The error of a discarded run.')
+      return 'second'
+    })
+    await hasRead.promise
+    await ask(({ accounts }) => accounts.get(1))
+    hasYielded.resolve()
+    expect([await losing, steps]).toEqual(['second', ['start', 7, 'start', 7]])
+  })
+
+  test('can still read after it has ended or timed out, and does not run again', async () => {
+    const ask = await startQueries((await openBank('sqlite')).handle)
+    const late = deferred<void>()
+    const reads: unknown[] = []
+    const readLate: Load = async ({ accounts }) => reads.push(await late.promise.then(() => accounts.get(2)))
+    await ask((sources) => [readLate(sources)].length)
+    // One more than there are connections, so some runs lose their snapshots, and some may still wait for a connection.
+    const hanging: Load = async (sources) => (await sources.accounts.get(1)) && readLate(sources)
+    expect(await distinctResults(17, () => codeOf(ask(hanging, 'hasty')))).toEqual(['query-timeout'])
+    late.resolve()
+    await expect.poll(() => reads.length).toBe(18)
+    await sleep(20)
+    expect(reads).toEqual(Array(18).fill({ id: 2, cents: 500 }))
+  })
+
+  test('can be nested as deep as it has connections', async () => {
+    const { handle, runExternal } = await openBank('mariadb')
+    const ask = await startQueries(handle)
+    const load = nested(ask, 4, () => runExternal(transfer))
+    expect(await distinctResults(5, () => ask(load))).toEqual([1_000])
+  })
+
+  test('may await a query whose load other callers share, or a query without tables', async () => {
+    const ask = await startQueries((await openWithReaders(2)).handle)
+    const shared = sumAround(() => sleep(25))
+    const plain: Load = ({ bank }) => bank.sql`select 1`
+    const sharing = sumAround(async () => {
+      await sleep(25)
+      await ask(shared, 'keyed')
+    })
+    // The keyed query is loading at all times, for a caller that is no query.
+    let isDone = false
+    const keepLoading = async (): Promise<unknown> => isDone || ask(shared, 'keyed').then(() => sleep(2).then(keepLoading))
+    const loading = keepLoading()
+    expect(await distinctResults(4, () => ask(sharing))).toEqual([1_000])
+    isDone = true
+    await loading
+    expect(await distinctResults(2, () => ask(sumAround(() => ask(plain, 'plain'))))).toEqual([1_000])
+  })
+
+  test('blocks no other query while its second run waits before the first read', async () => {
+    const ask = await startQueries((await openBank('sqlite')).handle)
+    const slow = sumAround(() => sleep(25))
+    const [isWaiting, lock] = [deferred<void>(), deferred<void>()]
+    let waiting = 0
+    const locking =
+      (runs = 0): Load =>
+      async (sources) => {
+        if (++runs === 2 && ++waiting === 15) isWaiting.resolve()
+        if (runs > 1) await lock.promise
+        return slow(sources)
+      }
+    const blocked = distinctResults(48, () => ask(locking()))
+    await isWaiting.promise
+    expect(await distinctResults(20, () => ask(slow))).toEqual([1_000])
+    lock.resolve()
+    expect(await blocked).toEqual([1_000])
+  })
+
+  test('is refused if the queries that await it hold all connections', async () => {
+    const ask = await startQueries((await openWithReaders(2)).handle)
+    const refusal = { code: 'query-failed', message: expect.stringMatching(/nested too deeply.*'bank' \(2\).*before the first read/) }
+    await expect(ask(nested(ask, 3, () => null))).rejects.toMatchObject(refusal)
+    await expect(ask(nested(ask, 2, () => ask(({ bank }) => bank.sql`select 1`, 'plain')))).rejects.toMatchObject(refusal)
+    expect(await ask(nested(ask, 2, () => null))).toBe(1_000)
   })
 
   test('gets its original input if it runs again, and may await a query on two databases', async () => {
@@ -187,14 +307,16 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
   })
 
   test('does not deadlock with queries that read the same databases in another order', async () => {
-    const databases = [(await openBank('sqlite', 'a')).handle, (await openBank('sqlite', 'b')).handle]
-    const readers = await openReaders({ dataDir: temporaryFolder(), databases, statementTimeoutMs: 5_000 })
-    afterTest(() => readers.close())
-    const readAll = async (names: readonly string[]): Promise<void> => {
-      const snapshots = readers.openSnapshots(new Set(names), 5_000)
-      for (const name of names) await snapshots.database(name)?.selectIn('account', 'id', [1])
-      snapshots.close()
-    }
-    await Promise.all(Array.from({ length: 100 }, (_, index) => readAll(index % 2 === 0 ? ['a', 'b'] : ['b', 'a'])))
+    const databases = { a: (await openBank('sqlite', 'a')).handle, b: (await openBank('sqlite', 'b')).handle }
+    const tables = { a: table(databases.a, 'account').key('id'), b: table(databases.b, 'account').key('id') }
+    const both = query('both', {
+      input: z.boolean(),
+      tables,
+      load: async (isReversed, { a, b }) => (await (isReversed ? b : a).get(1)) && (await (isReversed ? a : b).get(1)) && 'read',
+    })
+    const touch = command('touch', { input: z.int(), key: (id) => id, tables, run: () => accept() })
+    const app = await startForTest(defineApp({ name: 'two', commands: [touch], queries: [both], dataDir: temporaryFolder() }))
+    let count = 0
+    expect(await distinctResults(100, () => app.query(both, count++ % 2 === 0))).toEqual(['read'])
   })
 })

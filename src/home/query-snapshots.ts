@@ -1,22 +1,17 @@
 /**
- * Gives a query one snapshot of each database. A snapshot holds a connection from the query's first read of that database
- * until the query ends.
+ * Gives a run of a query one snapshot of each database. A snapshot holds a connection from the run's first read of that
+ * database until the run ends, or until `snapshot-permits.ts` makes it yield. A run that reads after it has yielded is *lost*.
  *
- * Invariants:
- * - A query *yields* a snapshot that it leaves idle while other queries wait, because it may be waiting for them: for
- *   another database, or for a query that it has called. A query that must keep its snapshots first takes a common
- *   permit, and there are fewer of these permits than any database has connections. The remaining connection serves the
- *   queries that it calls.
- * - After `close`, no further read is sent, and the connections are released when the reads in flight have finished.
- *   The other reads never resolve, because a rejection that nothing awaits would terminate the process.
+ * Every read settles, so that `load` reaches its `finally` blocks. Once a snapshot has ended, the reads go on without it.
+ * They are not rejected, because a rejection that nothing awaits would terminate the process.
  */
-import type { Row } from '../databases/contract.ts'
-import type { Snapshot, SnapshotSource } from '../databases/snapshot-contract.ts'
+import type { ReadDatabase, Row } from '../databases/contract.ts'
+import type { ReadScope, Snapshot, SnapshotSource } from '../databases/snapshot-contract.ts'
 import { type MethodCall, readerOf } from '../databases/sql/database-method-calls.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
-import { Semaphore } from '../std/async/semaphore.ts'
 import type { Readers } from './contract.ts'
+import { type Claim, SnapshotPermits } from './snapshot-permits.ts'
 
 /** The maximum number of reads that an engine is offered for one round trip. */
 const waveReadsMax = 100
@@ -24,49 +19,39 @@ const waveReadsMax = 100
 /** A snapshot that has been idle for this long is yielded to a waiting query. */
 const idleMsMax = 10
 
-export function snapshotOpener(sources: ReadonlyMap<string, SnapshotSource>): Readers['openSnapshots'] {
-  const limited = new Map([...sources].map(([name, source]) => [name, { source, permits: new Semaphore(source.openMax) }]))
-  const keeping = new Semaphore(Math.max(1, Math.min(...[...sources.values()].map(({ openMax }) => openMax)) - 1))
-  return (databases, timeoutMs, holding = 'keeps') => {
-    const closing = new AbortController()
-    const common = holding === 'keeps' ? new Permit(keeping, closing) : null
-    const queues = new Map<string, ReadQueue>()
-    for (const name of databases) {
-      const database = limited.get(name)
-      if (database === undefined) continue
-      const permits = [...(common === null ? [] : [common]), new Permit(database.permits, closing)]
-      const yielding = typeof holding === 'function' ? { isWanted: () => database.permits.waiting > 0, onLost: holding } : null
-      queues.set(name, new ReadQueue(permits, () => database.source.open(timeoutMs), yielding))
+/** `readerFor` serves the databases that have no snapshots. */
+export function runOpener(sources: ReadonlyMap<string, SnapshotSource>, readerFor: (name: string) => ReadDatabase): Readers['openRun'] {
+  const limited = new Map([...sources].map(([name, source]) => [name, { source, permits: new SnapshotPermits(name, source.openMax) }]))
+  return ({ hasSnapshots, timeoutMs, rank }) => {
+    const databases = new Map<string, ReadDatabase>()
+    const queues: ReadQueue[] = []
+    const onLost = (): void => {
+      run.isLost = true
+      run.close()
     }
-    return {
-      database: (name) => queues.get(name)?.database,
+    const open = (name: string): ReadDatabase => {
+      const database = limited.get(name)
+      if (database === undefined) return readerFor(name)
+      const { source, permits } = database
+      const scope = source.openScope()
+      const readOnce: ReadScope = source.canBlockScopes ? (call) => permits.readOnce(rank, () => scope(call)) : scope
+      if (!hasSnapshots) return readerOf(readOnce)
+      const queue = new ReadQueue({ rank, permits, open: () => source.open(timeoutMs), readOnce, onLost })
+      queues.push(queue)
+      return readerOf((call) => queue.add(call))
+    }
+    const run = {
+      isLost: false,
+      database(name: string): ReadDatabase {
+        const database = databases.get(name) ?? open(name)
+        databases.set(name, database)
+        return database
+      },
       close() {
-        closing.abort(null)
-        detach(Promise.all([...queues.values()].map((queue) => queue.close())).then(() => common?.release()))
+        for (const queue of queues) detach(queue.close())
       },
     }
-  }
-}
-
-/** A permit that is requested when it is first needed, and that several waiters can share. */
-class Permit {
-  readonly #semaphore: Semaphore
-  readonly #closing: AbortController
-  #granted: Promise<boolean> | null = null
-
-  constructor(semaphore: Semaphore, closing: AbortController) {
-    this.#semaphore = semaphore
-    this.#closing = closing
-  }
-
-  /** Resolves with false if the query ends first. */
-  acquire(): Promise<boolean> {
-    this.#granted ??= this.#semaphore.acquire(this.#closing.signal)
-    return this.#granted
-  }
-
-  async release(): Promise<void> {
-    if (await this.#granted) this.#semaphore.release()
+    return run
   }
 }
 
@@ -74,83 +59,80 @@ interface Read extends Deferred<readonly Row[] | number> {
   readonly call: MethodCall
 }
 
-interface Yielding {
-  isWanted(): boolean
+interface SnapshotClaim extends Claim {
+  readonly permits: SnapshotPermits
+  readonly readOnce: ReadScope
+  open(): Promise<Snapshot>
   onLost(): void
 }
 
-/** Sends the reads of one query to one database, in order. */
+/** Sends the reads of one run to one database, in order. */
 class ReadQueue {
-  readonly database = readerOf((call) => this.#add(call))
-  /** In the order in which they are acquired. The last permit is for this database alone. */
-  readonly #permits: readonly Permit[]
-  readonly #open: () => Promise<Snapshot>
+  readonly #claim: SnapshotClaim
   readonly #reads: Read[] = []
   #snapshot: Snapshot | null = null
   #sending: Promise<void> | null = null
-  #isClosed = false
   #closed: Promise<void> | null = null
-  readonly #yielding: Yielding | null
+  #settingsRestored: Promise<unknown> | null = null
   #idleTimer: NodeJS.Timeout | undefined
-  /** Set while the snapshot has been yielded, and the query has not read since. */
-  #onLost: (() => void) | null = null
 
-  constructor(permits: readonly Permit[], open: () => Promise<Snapshot>, yielding: Yielding | null) {
-    this.#yielding = yielding
-    this.#permits = permits
-    this.#open = open
+  constructor(claim: SnapshotClaim) {
+    this.#claim = claim
   }
 
-  close(): Promise<void> {
-    this.#onLost = null
-    this.#closed ??= this.#release()
-    return this.#closed
-  }
-
-  async #release(): Promise<void> {
-    this.#isClosed = true
-    clearTimeout(this.#idleTimer)
-    await this.#sending
-    await this.#snapshot?.close()
-    await this.#permits.at(-1)?.release()
-  }
-
-  #add(call: MethodCall): Read['promise'] {
+  add(call: MethodCall): Read['promise'] {
+    if (this.#closed !== null) {
+      this.#claim.onLost()
+      return this.#closed.then(() => this.#readOnce(call))
+    }
     const { promise, resolve, reject } = deferred<readonly Row[] | number>()
-    this.#onLost?.()
-    this.#onLost = null
-    if (this.#isClosed) return promise
     clearTimeout(this.#idleTimer)
     this.#reads.push({ call, promise, resolve, reject })
     this.#sending ??= this.#sendAll()
     return promise
   }
 
+  close(): Promise<void> {
+    this.#closed ??= this.#release()
+    return this.#closed
+  }
+
+  async #release(): Promise<void> {
+    clearTimeout(this.#idleTimer)
+    this.#claim.permits.withdraw(this.#claim)
+    await this.#sending
+    await this.#snapshot?.close()
+    this.#claim.permits.release(this.#claim)
+    for (const { call, resolve, reject } of this.#reads.splice(0)) this.#readOnce(call).then(resolve, reject)
+  }
+
+  /** A setting may limit which rows the run can see, so it must outlast the snapshot. */
+  #readOnce(call: MethodCall): Read['promise'] {
+    const { readOnce } = this.#claim
+    this.#settingsRestored ??= Promise.all(this.#snapshot?.settings?.map(readOnce) ?? [])
+    return this.#settingsRestored.then(() => readOnce(call))
+  }
+
   async #sendAll(): Promise<void> {
     do {
       // Let every branch of the handler reach its next read, so that these reads share a round trip.
       await new Promise((resolve) => process.nextTick(resolve))
-      if (this.#snapshot === null) await this.#connect()
-      else if (!this.#isClosed) await this.#sendWave(this.#snapshot)
-    } while (this.#reads.length > 0 && !this.#isClosed)
+      if (this.#closed === null) await (this.#snapshot === null ? this.#connect() : this.#sendWave(this.#snapshot))
+    } while (this.#reads.length > 0 && this.#closed === null)
     this.#sending = null
-    this.#yieldWhenWanted()
+    if (this.#closed === null) this.#yieldWhenWanted()
   }
 
   #yieldWhenWanted(): void {
-    const yielding = this.#yielding
-    if (yielding === null || this.#isClosed) return
-    this.#idleTimer = setTimeout(() => {
-      if (!yielding.isWanted()) return this.#yieldWhenWanted()
-      detach(this.close())
-      this.#onLost = yielding.onLost
-    }, idleMsMax)
+    const claim = this.#claim
+    this.#idleTimer = setTimeout(() => (claim.permits.mustYield(claim) ? detach(this.close()) : this.#yieldWhenWanted()), idleMsMax)
   }
 
   async #connect(): Promise<void> {
-    for (const permit of this.#permits) if (!(await permit.acquire()) || this.#isClosed) return
     try {
-      this.#snapshot = await this.#open()
+      if (this.#claim.rank !== null) await this.#claim.rank.admit()
+      if (this.#closed === null) await this.#claim.permits.acquire(this.#claim)
+      if (this.#closed === null) this.#snapshot = await this.#claim.open()
     } catch (error) {
       for (const read of this.#reads.splice(0)) read.reject(error)
     }

@@ -125,6 +125,14 @@ export class MysqlParticipant implements Participant {
       openMax: options.auxiliary.max,
       open: async () =>
         new MysqlSnapshot(await this.#pools.acquireAuxiliary(true), this.#readMethods(), { name, multiStatements, timeoutMs }),
+      openScope: () => {
+        const variables = new Set<string>()
+        return async (call) => {
+          refuseEarlierVariables(call, variables, name)
+          return this.#read(call)
+        }
+      },
+      canBlockScopes: true,
     }
   }
 
@@ -133,11 +141,7 @@ export class MysqlParticipant implements Participant {
   }
 
   openReadScope(): ReadDatabase {
-    const variables = new Set<string>()
-    return readerOf(async (call) => {
-      refuseEarlierVariables(call, variables, this.name)
-      return this.#read(call)
-    })
+    return readerOf(this.snapshots.openScope())
   }
 
   async #read(call: MethodCall): Promise<Row[] | number> {

@@ -52,6 +52,7 @@ import {
 import { arrayOf } from './methods/values.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import type { SnapshotSource } from '../snapshot-contract.ts'
+import { readerOf } from '../sql/database-method-calls.ts'
 import { postgresReader } from './query-reader.ts'
 import { type Setting, sharedSessionSettings } from './scopes/restore-settings.ts'
 import { TriggerSummary } from './scopes/trigger-summary.ts'
@@ -125,7 +126,7 @@ export class PostgresParticipant implements Participant {
       queryRows: (text, values) => this.#queryRows(text, values),
       runDurably: (connection, text) => this.#runDurably(connection, text),
     })
-    const { reader, openScope, snapshots } = postgresReader({
+    const { reader, snapshots } = postgresReader({
       name,
       connections: readers ?? branches,
       catalog: this.#catalog,
@@ -133,7 +134,7 @@ export class PostgresParticipant implements Participant {
       statementTimeoutMs: options.statementTimeoutMs,
     })
     this.reader = reader
-    this.openReadScope = openScope
+    this.openReadScope = () => readerOf(snapshots.openScope())
     this.snapshots = snapshots
   }
 

@@ -12,7 +12,7 @@ import { noResult, type PipelineStatement } from '../../connections/postgres/pip
 import { deadlineGraceMs, type PostgresConnection } from '../../connections/postgres/connection.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row } from '../contract.ts'
-import type { SnapshotSource } from '../snapshot-contract.ts'
+import type { ReadScope, SnapshotSource } from '../snapshot-contract.ts'
 import { readerOf, type MethodCall } from '../sql/database-method-calls.ts'
 import type { TableMetadataCache } from './catalog/table-metadata.ts'
 import type { Connections } from './connections.ts'
@@ -36,7 +36,6 @@ export interface ReaderContext {
 
 export interface PostgresReader {
   readonly reader: ReadDatabase
-  openScope(): ReadDatabase
   readonly snapshots: SnapshotSource
 }
 
@@ -144,9 +143,9 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     readWith: (settings, call) => withRetry(call, catalogFor(catalog, settings.resolution), () => readWith(settings, call)),
   }
 
-  function openScope(): ReadDatabase {
+  function openScope(): ReadScope {
     const scope = new QueryScope(context)
-    return readerOf((call) => scope.read(call))
+    return (call) => scope.read(call)
   }
 
   const snapshotContext = { connections, catalog, deadlineMs, settingsFor, statementOf, throwReadError }
@@ -155,7 +154,9 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     // Commands need connections from the user's pool too.
     openMax: isOwn ? max : Math.max(1, Math.floor(max / 2)),
     open: async (timeoutMs) => new PostgresSnapshot(snapshotContext, await connections.acquire(), timeoutMs),
+    openScope,
+    canBlockScopes: isOwn || max === 1,
   }
 
-  return { reader: readerOf(context.read), openScope, snapshots }
+  return { reader: readerOf(context.read), snapshots }
 }

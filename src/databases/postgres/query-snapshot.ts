@@ -34,6 +34,7 @@ const afterSetting = [auxiliary('release savepoint headrace_read'), savepoint, n
 const isSetting = (call: MethodCall): boolean => call.method === 'sql' && mayChangeSettings(call.parts)
 
 export class PostgresSnapshot implements Snapshot {
+  readonly settings: MethodCall[] = []
   readonly #context: SnapshotContext
   readonly #timeoutMs: number
   #connection: PostgresConnection
@@ -103,6 +104,7 @@ export class PostgresSnapshot implements Snapshot {
       return this.#send(calls)
     }
     this.#hasBegun = true
+    this.settings.push(...calls.filter(isSetting))
     if (hasSetting) this.#resolution = nameResolutionOf(results.at(-1) ?? noResult)
     return statements.map(({ read }, index) => read(results[index] ?? noResult))
   }

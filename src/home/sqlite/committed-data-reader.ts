@@ -3,7 +3,8 @@ import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import type { ReadDatabase } from '../../databases/contract.ts'
 import type { Snapshot, SnapshotSource } from '../../databases/snapshot-contract.ts'
-import { readHandle, withPackedRows } from '../../databases/sqlite/database-handles.ts'
+import { readerOf } from '../../databases/sql/database-method-calls.ts'
+import { withPackedRows } from '../../databases/sqlite/database-handles.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { FileOptions } from './integrity-check.ts'
@@ -61,10 +62,11 @@ export function openFileReader({ name, path }: FileOptions): FileReader {
     }
   }
 
+  // A read-only SQLite connection is never blocked by writers, except briefly while the WAL is being opened or closed.
+  const readShared = withPackedRows((call) => retryWhileLocked(name, () => shared.methods.run(call)))
   return {
-    // A read-only SQLite connection is never blocked by writers, except briefly while the WAL is being opened or closed.
-    database: readHandle((method) => retryWhileLocked(name, () => shared.methods.run(method))),
-    snapshots: { openMax: snapshotsMax, open: openSnapshot },
+    database: readerOf(readShared),
+    snapshots: { openMax: snapshotsMax, open: openSnapshot, openScope: () => readShared, canBlockScopes: false },
     close() {
       for (const database of opened) database.close()
     },

@@ -1,18 +1,16 @@
 /** Runs the `load` of queries in this process, on read-only connections. A query with `tables` reads one snapshot of each database. */
 import type { Identity } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
-import { databasesIn } from '../../app/table.ts'
 import { validateInput, validateCaller } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
-import type { ReadDatabase } from '../../databases/contract.ts'
 import { unwrapOrmError } from '../../databases/failure-contract.ts'
-import type { QuerySnapshots, Readers, SnapshotHolding } from '../../home/contract.ts'
+import type { QueryRun, Readers } from '../../home/contract.ts'
 import type { QueryLoader } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
-import { RunContext } from './run-context.ts'
+import { isCalledByRankedRun, RunRank } from './run-ranks.ts'
 
 interface Arguments {
   readonly value: unknown
@@ -20,7 +18,6 @@ interface Arguments {
 }
 
 export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
-  const keepingRuns = new RunContext()
   return {
     async load({ query: name, input: text, tenant, caller: callerText, silences = 0 }, timeoutMs) {
       readers.observeTimeouts(silences)
@@ -40,49 +37,37 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
               cause,
             })
       let isOver = false
-      const opened: QuerySnapshots[] = []
-      const loadOnce = ({ value, identity }: Arguments, holding: SnapshotHolding): unknown => {
-        const snapshots =
-          tables === undefined
-            ? null
-            : readers.openSnapshots(new Set(databasesIn(query.definition).map(({ name }) => name)), timeoutMs, holding)
-        if (snapshots !== null) opened.push(snapshots)
-        const scopes = new Map<string, ReadDatabase>()
-        const databaseOf = (database: string): ReadDatabase => {
-          const scope = snapshots?.database(database) ?? scopes.get(database) ?? readers.openScope?.(database)
-          if (scope === undefined) return readers.database(database)
-          scopes.set(database, scope)
-          return scope
+      let run: QueryRun | undefined
+      let rank = isCalledByRankedRun() ? new RunRank(readers.rankPermits) : null
+      const loadOnce = ({ value, identity }: Arguments, { database }: QueryRun): unknown => {
+        const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, database)
+        for (const [each, handle] of Object.entries(handles)) databases[each] = database(handle.name)
+        const call = (): unknown => load(value, databases as never, identity as never)
+        return rank === null ? call() : rank.run(call)
+      }
+      // The outcome of a lost run is discarded. The next run has a rank, and arguments that no run has changed.
+      const loadToEnd = async (args: Arguments): Promise<unknown> => {
+        if (isOver) return
+        run = readers.openRun({ hasSnapshots: tables !== undefined, timeoutMs, rank })
+        try {
+          const result = await loadOnce(args, run)
+          if (!run.isLost) return result
+        } catch (error) {
+          if (!run.isLost) throw error
         }
-        const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, databaseOf)
-        for (const [each, handle] of Object.entries(handles)) databases[each] = databaseOf(handle.name)
-        return load(value, databases as never, identity as never)
-      }
-      // A query that has lost its snapshot runs once more, with a snapshot that it keeps, and with arguments that no run has changed.
-      const loadAgain = async (): Promise<unknown> => {
-        const second = await validate()
-        return isOver ? undefined : keepingRuns.start(first, () => loadOnce(second, 'keeps'))
-      }
-      const loadToEnd = (): unknown => {
-        if (tables === undefined || keepingRuns.isInside) return loadOnce(first, 'nested')
-        return new Promise((resolve, reject) => {
-          let isLost = false
-          const onLost = (): void => {
-            if (!isLost) loadAgain().then(resolve, reject)
-            isLost = true
-          }
-          Promise.resolve(loadOnce(first, onLost)).then(resolve, reject)
-        })
+        if (isOver) return
+        rank ??= new RunRank(readers.rankPermits)
+        return loadToEnd(await validate())
       }
       let result: unknown
       try {
-        result = await withUserCodeTimeout(`query '${name}'`, timeoutMs, loadToEnd, 'query-timeout')
+        result = await withUserCodeTimeout(`query '${name}'`, timeoutMs, () => loadToEnd(first), 'query-timeout')
       } catch (error) {
         throw failed('failed', (await unwrapOrmError(error)).error)
       } finally {
         isOver = true
-        keepingRuns.end(first)
-        for (const snapshots of opened) snapshots.close()
+        run?.close()
+        rank?.end()
       }
       try {
         return stringifyWithoutLoss(result) ?? 'null'

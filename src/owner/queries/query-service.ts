@@ -20,6 +20,7 @@ import type { QuerySource } from '../../watch/contract.ts'
 import { abortable } from '../abortable-wait.ts'
 import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
+import { isCalledByRankedRun } from './run-ranks.ts'
 
 export class Queries implements QuerySource {
   readonly recent = new RecentQueries(performance.now())
@@ -173,6 +174,8 @@ export class Queries implements QuerySource {
     const freshness = this.waitUntilFresh(`query '${name}'`, timeoutMs)
     if (freshness !== null) await freshness
     if (this.isBypassed(key)) return this.#loader.load(message, timeoutMs)
+    // A shared load lacks the caller's rank, so it might wait for the caller's connection.
+    if (isCalledByRankedRun()) return this.#cache.peek(name, key) ?? this.#loader.load(message, timeoutMs)
     return this.#cache.get(name, key, () => this.#loader.load(message, timeoutMs), {
       hardTimeoutMs: timeoutMs,
       loadTimeoutMs: timeoutMs,

@@ -32,6 +32,10 @@ export class ResultCache {
     return results.get(key, load, options)
   }
 
+  peek(query: string, key: string): string | undefined {
+    return this.#byQuery.get(query)?.getSync(key)
+  }
+
   /** Takes effect before it returns. A load that started earlier is not cached, and later calls do not share its result. */
   async invalidate(keys: ReadonlySet<string>): Promise<void> {
     const version = ++this.#version
