@@ -75,6 +75,15 @@ export interface TimeDefault {
   readonly parts: readonly string[]
   /** The smallest difference between two times that the column can store. */
   readonly stepUs: number
+  /** True if a check, a policy or a domain may compare the column with the clock. */
+  readonly isGuarded: boolean
+}
+
+/** A reading of the database's clock, in microseconds since 1970. */
+export interface Clock {
+  readonly currentUs: number
+  /** The time that `default now()` gives, which may be the start of the transaction. */
+  readonly defaultUs: number
 }
 
 export interface TableSchema {
@@ -98,6 +107,8 @@ export interface TableSchema {
   readonly uniqueKeys: readonly (readonly string[])[]
   readonly foreignKeys: readonly ForeignKey[]
   readonly timeDefaults?: readonly TimeDefault[]
+  /** True if `default now()` gives all statements of a transaction the same time. */
+  readonly hasTransactionClock?: boolean
   /**
    * The reason why a write may do more than store its row, or null if a write has no side effects. The text completes a
    * sentence about the table, for example 'has triggers'.
@@ -139,9 +150,9 @@ export interface TableCatalog {
   /**
    * Rejects with 'sql-conflict' if one of the tables has been altered since `describe` read it. Called after the last
    * statement on these tables, when the transaction's locks prevent further changes. If one of the tables has `timeDefaults`,
-   * resolves with the database's time, in microseconds since 1970.
+   * resolves with the database's time.
    */
-  verify(database: ReadDatabase, tables: readonly TableSchema[]): Promise<number | undefined>
+  verify(database: ReadDatabase, tables: readonly TableSchema[]): Promise<Clock | undefined>
   /** Reserves unused values of an integer column, in ascending order. Once the batch has committed, they are never returned again. */
   nextIds(database: ReadDatabase, table: TableSchema, column: string, count: number): Promise<bigint[]>
 }

@@ -131,6 +131,12 @@ export const sameType = 'operator(pg_catalog.&&)'
 export const versionCheck = '/* table versions */ select (case when'
 
 /**
+ * Marks a statement that replaces a guarded default (`databases/sql/time-defaults.ts`). If a policy refuses its row,
+ * the error counts as a violation, so that the command runs again with the plain default.
+ */
+export const guardedTime = '/* guarded time */'
+
+/**
  * The text that a statement casts to an integer, in order to fail, if the constraints or the generated columns of its
  * table have changed. See `databases/postgres/methods/database-methods.ts`.
  */
@@ -208,13 +214,14 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
   const refusingTable = tableRefusedByPolicy(error)
   const rowSecurity = refusingTable === null ? null : rowSecurityMessages(refusingTable)
   const limit = exceededLimit(code, summary)
+  const mayRefuseTime = textFieldOf(error, 'routine') === 'ExecWithCheckOptions' && statement?.includes(guardedTime) === true
   const make = (entry: ErrorCode, message: string): HeadraceError =>
     new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
       details: {
         database: name,
         ...(code === '' ? {} : { sqlState: code }),
         ...(constraint === '' ? {} : { constraint }),
-        ...violationDetails(violatedNames(error, phase)),
+        ...violationDetails(mayRefuseTime ? [] : violatedNames(error, phase)),
         ...(lockedTable === undefined ? {} : { lockedTable }),
         ...(lockedRow === undefined ? {} : { lockedRow }),
         ...(limit === null ? {} : { exceedsLimit: true }),
@@ -223,7 +230,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
       cause: error,
     })
 
-  if (imitatesOutage(error)) return make('sql-failed', `${summary}${at}.${hint}`)
+  if (mayRefuseTime || imitatesOutage(error)) return make('sql-failed', `${summary}${at}.${hint}`)
   if (isConnectionLost(error) && !hasSpecificCause(code, phase)) {
     // A missing password is a permanent error. It has no SQLSTATE, because the client aborts the login itself.
     if (summary.startsWith('SASL: SCRAM-SERVER-FIRST-MESSAGE: client password must be'))

@@ -7,9 +7,13 @@
  *
  * The clock is the database's, at the start of the statement. `owner/tables/insert-times.ts` chooses the floor and the
  * offset. Times are in microseconds since 1970.
+ *
+ * A default is *guarded* if a check, a policy or a domain mentions its column. A check such as `updated_at >= created_at`
+ * would refuse a later update if `created_at` were ahead of the clock. So the times of such a table have no lead, and
+ * their clock is the one that `now()` reads.
  */
 import type { Row } from '../contract.ts'
-import type { TableSchema, TimeDefault } from '../table-contract.ts'
+import type { Clock, TableSchema, TimeDefault } from '../table-contract.ts'
 import { mentionedIn } from './table-schema.ts'
 
 /** How far a time may be ahead of the database's clock. Rows that would exceed this limit get equal times. */
@@ -22,11 +26,14 @@ export class RisingTime {
   readonly default: TimeDefault
   readonly floorUs: number
   readonly offsetUs: number
+  /** True if the time has no lead. */
+  readonly staysBehind: boolean
 
-  constructor(timeDefault: TimeDefault, floorUs: number, offsetUs: number) {
+  constructor(timeDefault: TimeDefault, floorUs: number, offsetUs: number, staysBehind: boolean) {
     this.default = timeDefault
     this.floorUs = floorUs
     this.offsetUs = offsetUs
+    this.staysBehind = staysBehind
   }
 
   /** Returns the SQL of the default, with `timeSql` in place of the clock. */
@@ -45,26 +52,25 @@ export class RisingTime {
  * Returns the time default of a column as a list. `digits` is the number of fractional digits that the column keeps.
  * The list is empty if `sql` has no `clockPlaceholder`, or if the column is too coarse to tell a batch's rows apart.
  */
-export function timeDefaultOf(column: string, sql: string, digits: number): TimeDefault[] {
+export function timeDefaultOf(column: string, sql: string, digits: number, isGuarded = false): TimeDefault[] {
   const parts = sql.split(clockPlaceholder)
-  return parts.length > 1 && digits >= 3 ? [{ column, parts, stepUs: 10 ** (6 - digits) }] : []
+  return parts.length > 1 && digits >= 3 ? [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }] : []
 }
 
-/**
- * Removes the defaults of columns that a check mentions. A check such as `updated_at >= created_at` compares the column
- * with the real clock, and would refuse a time that is ahead of it.
- */
-export function withoutChecked(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
+export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
   const isChecked = mentionedIn(checks.filter((sql) => /\bcheck\s*\(/i.test(sql)))
-  return defaults.filter(({ column }) => !isChecked(column))
+  return defaults.map((each) => (isChecked(each.column) ? { ...each, isGuarded: true } : each))
 }
+
+export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
 /** Returns the lowest precision that follows one of the words for a time in `sql`, as in `timestamp(3)`, or 6 if there is none. */
 export const digitsIn = (sql: string): number =>
   Math.min(6, ...[...sql.matchAll(/(?:timestamp(?:tz)?|datetime)\((\d)\)/gi)].map(([, digits]) => Number(digits)))
 
 /** Returns the end of a select list that reads the clock, if one of the tables needs it. `clockIn` reads the result. */
-export const clockColumn = (tables: readonly TableSchema[], clockSql: string): string =>
-  tables.some(({ timeDefaults = [] }) => timeDefaults.length > 0) ? `, ${clockSql} as clock_us` : ''
+export const clockColumn = (tables: readonly TableSchema[], currentSql: string, defaultSql = currentSql): string =>
+  tables.some(({ timeDefaults = [] }) => timeDefaults.length > 0) ? `, ${currentSql} as current_us, ${defaultSql} as default_us` : ''
 
-export const clockIn = (row: Row | undefined): number | undefined => (row?.['clock_us'] === undefined ? undefined : Number(row['clock_us']))
+export const clockIn = (row: Row | undefined): Clock | undefined =>
+  row?.['current_us'] === undefined ? undefined : { currentUs: Number(row['current_us']), defaultUs: Number(row['default_us']) }

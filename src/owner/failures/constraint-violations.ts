@@ -7,6 +7,8 @@
  *   a command ahead of the command that creates its parent row.
  * - On a database server, the command is first run once more. Another program may have written between the command's
  *   read and its write, and the handler may then decide differently.
+ * - A check may refuse a default time that Headrace has chosen (owner/tables/insert-times.ts). On every database, the
+ *   command then runs once more with the plain default.
  * - `load`, `save` and table commands run without a savepoint until a write is refused. After a refusal, commands with
  *   that name are *guarded* for several batches: they run under a savepoint, and a refused group is rerun in smaller
  *   parts within the same transaction (owner/batch/handlers.ts). A command is also guarded after its `load`, `decide`
@@ -46,6 +48,8 @@ export class ConstraintViolations {
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
+  /** The positions of this batch's commands that may insert chosen default times. True once a command needs the plain default. */
+  readonly #plainTimes = new Map<number, boolean>()
   readonly #hasPartitions: boolean
 
   constructor(hasPartitions: boolean) {
@@ -61,10 +65,19 @@ export class ConstraintViolations {
     return this.#savedAlone.has(entry.command)
   }
 
+  expectRefusedTimes(commands: readonly Command[]): void {
+    for (const { entry } of commands) this.#plainTimes.set(entry.position, this.needsPlainTimes(entry))
+  }
+
+  needsPlainTimes({ position }: { readonly position: number }): boolean {
+    return this.#plainTimes.get(position) === true
+  }
+
   /** Resets the constraint violations that were recorded for the previous batch. Call this once per batch, not once per attempt. */
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
+    if (this.#plainTimes.size > 0) this.#plainTimes.clear()
     if (this.#guarded.size === 0) return
     for (const [name, left] of this.#guarded) {
       if (left === 0) this.#guarded.delete(name)
@@ -108,7 +121,9 @@ export class ConstraintViolations {
     const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
-    if (!isFinal) return null
+    const mayBeTime = value === null && this.#plainTimes.get(entry.position) === false
+    if (mayBeTime) this.#plainTimes.set(entry.position, true)
+    if (!isFinal || mayBeTime) return null
     if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
     const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
     return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }

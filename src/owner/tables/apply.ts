@@ -40,11 +40,13 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   const isAlone = (command: Command): boolean =>
     !isBatchedWithTables(command) ||
     attempt.runsAlone.has(command.entry.command) ||
-    attempt.reruns.get(command.entry.position)?.mustRunAlone === true
+    attempt.reruns.get(command.entry.position)?.mustRunAlone === true ||
+    violations.needsPlainTimes(command.entry)
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
   try {
     const layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
+    if (layout.guardedTimes.length > 0) beginGuardedTimes(attempt, commands, layout)
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, commands)
     if (commands.some((command) => violations.isGuarded(command))) await applyOrUndo(attempt, commands, layout)
@@ -64,6 +66,12 @@ function requeue({ remainingSegments }: AttemptState, segments: readonly (readon
   for (const segment of segments.toReversed()) remainingSegments.push(segment)
 }
 
+function beginGuardedTimes({ remainingSegments, violations }: AttemptState, commands: readonly Command[], layout: BoundTables): void {
+  const commandCount = remainingSegments.reduce((count, { length }) => count + length, commands.length)
+  for (const times of layout.guardedTimes) times.begin(commandCount)
+  violations.expectRefusedTimes(commands)
+}
+
 /** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */
 async function applyAlone(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): Promise<void> {
   const [first] = commands as [Command]
@@ -73,10 +81,12 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   for (const command of commands) attempt.costs.recordFallback(command, fallback)
   const committed = ({ databaseName }: BoundTable) => attempt.batch.committed?.(databaseName) as ReadDatabase
   await runInSavepoints(attempt, segmentOf(attempt, commands), {
-    run: async (context) =>
-      runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), committed, (tables) =>
+    async run(context) {
+      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.needsPlainTimes(context)
+      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), committed, (tables) =>
         handler({ ...context, tables }),
-      ),
+      )
+    },
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
   if (attempt.batch.failure === null) await layout.verify()

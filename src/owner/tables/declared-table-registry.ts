@@ -4,6 +4,7 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
+import { hasGuardedTimes } from '../../databases/sql/time-defaults.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
 import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
@@ -60,11 +61,14 @@ export interface Binding {
 export type PredictedRow = Readonly<Record<string, Predicted>>
 
 export class BoundTables {
+  /** The times of the tables that have a guarded default. See `insert-times.ts`. */
+  readonly guardedTimes: readonly InsertTimes[]
   readonly #tables: readonly BoundTable[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
 
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
+    this.guardedTimes = tables.filter(({ schema }) => hasGuardedTimes(schema)).map(({ insertTimes }) => insertTimes)
     this.#tables = tables
     this.#bindings = bindings
   }
@@ -122,8 +126,8 @@ export class BoundTables {
       tables.map(({ schema }) => schema).sort((a, b) => (a.name < b.name ? -1 : 1))
     return Promise.all(
       byDatabase.map(async ([database, tables]) => {
-        const clockUs = await tables[0].catalog.verify(database, schemasOf(tables))
-        if (clockUs !== undefined) for (const { insertTimes } of tables) insertTimes.advance(clockUs)
+        const clock = await tables[0].catalog.verify(database, schemasOf(tables))
+        if (clock !== undefined) for (const { insertTimes } of tables) insertTimes.advance(clock)
       }),
     )
   }

@@ -4,7 +4,7 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { table } from '../../index.ts'
-import { insertTimesOn } from './test-support/insert-time-conformance.ts'
+import { insertsOf, insertTimesOn, tiesSql } from './test-support/insert-time-conformance.ts'
 
 for (const engine of ['postgres', 'mariadb'] as const) {
   const missing = serverMissing(engine)
@@ -12,7 +12,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
     insertTimesOn(engine)
     if (engine !== 'postgres') return
 
-    it('accepts all rows of a table with a key on the time, and keeps a default that a check compares with the clock', async () => {
+    it('accepts all rows of a table with a key on the time, and a check that compares a default with the clock', async () => {
       const { handle, runExternal } = await openDatabase(
         engine,
         `create table price (sku text, since timestamptz default now(), until timestamptz default now() + interval '1 day',
@@ -28,15 +28,23 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       ])
     })
 
-    it('keeps a default that a policy or a privilege guards', async () => {
-      const schema = 'create table post (id integer, seen timestamptz default now(), created timestamptz default now())'
+    it('gives rising times despite a policy or a domain, and keeps a default that allows no other value', async () => {
+      const schema = `create domain past as timestamptz check (value <= now());
+        create table post (id integer, seen timestamptz default now(), read past default now(), created timestamptz default now())`
       const { handle, runExternal } = await openDatabase(engine, schema, 'shop', asOwnRole)
       const role = new URL(String(handle.options['url'])).username
       await runExternal(`alter table post enable row level security, force row level security;
         create policy past on post using (true) with check (seen <= now());
-        revoke insert on post from ${role}; grant insert (id, seen) on post to ${role}`)
+        revoke insert on post from ${role}; grant insert (id, seen, read) on post to ${role}`)
       const shop = await startSteps({ post: table(handle, 'post') })
-      expect(await shop.batch(({ post }) => post.insert({ id: 1 }))).toEqual([null])
+      expect([await shop.batch(...insertsOf(1, 5)), await shop.alone(...insertsOf(6, 5))].flat()).toEqual(Array(10).fill(null))
+      expect(await runExternal(`${tiesSql('seen')} or later.read <= post.read`)).toEqual([])
+
+      await runExternal('alter policy past on post with check (seen = now())')
+      for (const id of [11, 14, 17]) expect(await shop.batch(...insertsOf(id, 3))).toEqual([null, null, null])
+      let runs = 0
+      const counted: Step = ({ post }) => post.insert({ id: 20 + ++runs })
+      expect([await shop.batch(counted, counted), runs]).toEqual([[null, null], 2])
     })
   })
 }

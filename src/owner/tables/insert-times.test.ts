@@ -1,7 +1,9 @@
 /** Tests the default times of new rows on SQLite, and the rule that carries them from one segment to the next. */
 import { expect, it } from 'vitest'
+import type { Row } from '../../databases/contract.ts'
 import type { RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
+import { detach } from '../../std/async/detach.ts'
 import { InsertTimes } from './insert-times.ts'
 import { insertTimesOn } from './test-support/insert-time-conformance.ts'
 
@@ -11,8 +13,9 @@ it('continues after the times of the previous segment, and returns to the clock 
   const schema = { timeDefaults: [{ column: 'at', parts: [], stepUs: 1_000 }] } as unknown as TableSchema
   const times = new InsertTimes()
   const segment = (clockMs: number, count: number): number[] => {
-    const { rows } = times.fill(schema, Array(count).fill({}))
-    times.advance(clockMs * 1_000)
+    const rows: Row[] = []
+    detach(times.write(schema, Array(count).fill({}), async (timed) => rows.push(...timed)))
+    times.advance({ currentUs: clockMs * 1_000, defaultUs: 0 })
     return rows
       .map(({ at }) => at as unknown as RisingTime)
       .map(({ floorUs, offsetUs }) => Math.max(clockMs, floorUs / 1_000) + offsetUs / 1_000)
@@ -20,4 +23,21 @@ it('continues after the times of the previous segment, and returns to the clock 
   expect([segment(10, 3), segment(11, 2), segment(20, 1)]).toEqual([[10, 11, 12], [13, 14], [20]])
   segment(30, 5_000)
   expect(segment(200, 1)).toEqual([200])
+})
+
+it('sends a statement for each row once three commands have needed the plain default', async () => {
+  const schema = { timeDefaults: [{ column: 'at', parts: [], stepUs: 1, isGuarded: true }] } as unknown as TableSchema
+  const times = new InsertTimes()
+  const sent: (readonly Row[])[] = []
+  const refuseTimes = async (rows: readonly Row[], filled: string[]) =>
+    filled.length > 0 ? Promise.reject(new Error('refused')) : sent.push(rows)
+  for (const id of [1, 2, 3]) {
+    times.begin(1)
+    await expect(times.write(schema, [{ id }], refuseTimes)).rejects.toThrow()
+    times.isRerun = true
+    await times.write(schema, [{ id }], refuseTimes)
+  }
+  times.begin(2)
+  await times.write(schema, [{ id: 4 }, { id: 5 }], refuseTimes)
+  expect(sent).toEqual([1, 2, 3, 4, 5].map((id) => [{ id }]))
 })

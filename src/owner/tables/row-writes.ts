@@ -186,14 +186,21 @@ export function mergeWrites(earlier: Write, later: Write): Write | null {
 }
 
 /** Sends writes that have the same shape to the database as one statement. */
-export function sendWrites({ table, method, added, insertOnly, isTrial }: WriteShape, given: readonly Row[]): Promise<unknown> {
+export function sendWrites(shape: WriteShape, given: readonly Row[]): Promise<unknown> {
+  const { table, method, createsRows, isTrial } = shape
+  if (!createsRows) return send(shape, given, none)
+  return table.insertTimes.write(table.schema, given, (rows, filled) => {
+    if (isTrial && method === 'insert') sentTrials.set(rows, { table, key: given[0] as Row })
+    return send(shape, rows, filled)
+  })
+}
+
+/** `filled` names the columns whose default times were added to the rows. */
+function send({ table, method, added, insertOnly }: WriteShape, rows: readonly Row[], filled: readonly string[]): Promise<unknown> {
   const { database, key } = table
   const { name } = table.schema
-  const { rows, filled } =
-    method === 'insert' || method === 'upsert' ? table.insertTimes.fill(table.schema, given) : { rows: given, filled: none }
   switch (method) {
     case 'insert': {
-      if (isTrial) sentTrials.set(rows, { table, key: given[0] as Row })
       const options = { onConflict: 'fail', schema: table.schema } as const
       return database.insertMany(name, rows, options)
     }

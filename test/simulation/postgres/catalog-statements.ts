@@ -24,6 +24,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
       isNotNull: column === key,
       defaultSql: null,
       isComputed: false,
+      mayInsert: true,
       isDefaultGuarded: false,
       labels: [],
       isExact: true,

@@ -3,7 +3,7 @@ import type { Row } from '../../contract.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'
-import { clockColumn, clockIn, withoutChecked } from '../../sql/time-defaults.ts'
+import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { selectAndCheckMarks } from '../system-tables/id-marks.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
@@ -105,7 +105,7 @@ export const tableCatalog: TableCatalog = {
       foreignKeys,
       sideEffects: sideEffectsOf(table),
       cascades: cascadesOf(table, foreignKeyLines),
-      timeDefaults: withoutChecked(
+      timeDefaults: guardedByChecks(
         columnMetadata.flatMap((each, index) => timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql)),
         checks,
       ),

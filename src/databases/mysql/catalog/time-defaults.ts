@@ -14,9 +14,10 @@ export function timeDefaultsOf(name: string, type: string, defaultSql: string | 
   return timeDefaultOf(name, sql, digitsIn(`${type} ${sql}`))
 }
 
-export const risingTimeSql = (time: RisingTime): string =>
-  time.sqlAt(
-    `least(greatest(now(6), timestamp'${time.floorText}') + interval ${time.offsetUs} microsecond, now(6) + interval ${leadUsMax} microsecond)`,
-  )
+export function risingTimeSql(time: RisingTime): string {
+  // `now(3)` cuts off the remaining digits, where MySQL's cast would round them up.
+  const limit = time.staysBehind ? `now(${6 - Math.log10(time.default.stepUs)})` : `now(6) + interval ${leadUsMax} microsecond`
+  return time.sqlAt(`least(greatest(now(6), timestamp'${time.floorText}') + interval ${time.offsetUs} microsecond, ${limit})`)
+}
 
 export const clockSql = "timestampdiff(microsecond, timestamp'1970-01-01 00:00:00', now(6))"

@@ -5,8 +5,8 @@
 import { versionCheck } from '../../../connections/postgres/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { runQuery, columnSchemasOf } from '../../sql/table-schema.ts'
-import { clockColumn, clockIn, withoutChecked } from '../../sql/time-defaults.ts'
-import { clockSql, timeDefaultsOf } from './time-defaults.ts'
+import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
+import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { literal } from '../methods/values.ts'
@@ -43,7 +43,8 @@ const describeQuery = (
   'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull or typtype = 'd',
       'defaultSql', case attidentity when 'a' then '${alwaysIdentity}' when 'd' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
       'isComputed', exists (select from pg_attribute a where a.attrelid = any(oids) and a.attname = c.attname and a.attgenerated <> ''),
-      'isDefaultGuarded', not has_column_privilege(attrelid, attnum, 'insert') or exists (select from pg_constraint where contypid = atttypid)
+      'mayInsert', has_column_privilege(attrelid, attnum, 'insert'),
+      'isDefaultGuarded', typtype = 'd'
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),
       'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
       'isExact', not exists (select from pg_collation where not collisdeterministic and oid = any(attcollation
@@ -100,7 +101,8 @@ interface TableDescription {
     readonly isNotNull: boolean
     readonly defaultSql: string | null
     readonly isComputed: boolean
-    /** True if a privilege, a domain or a policy may refuse another value than the default. */
+    readonly mayInsert: boolean
+    /** True if a domain or a policy may refuse another value than the default. */
     readonly isDefaultGuarded: boolean
     readonly labels: readonly string[]
     /** False if the column, or a unique index on it, may treat different strings as equal. */
@@ -153,7 +155,8 @@ export const tableCatalog: TableCatalog = {
       isLockable: table.isLockable,
       deferred,
       cascades: cascades ? 'parent' : null,
-      timeDefaults: withoutChecked(timeDefaultsOf(columns), checks),
+      timeDefaults: timeDefaultsOf(columns, checks),
+      hasTransactionClock: true,
       sequences: new Map(columns.flatMap((column) => (column.sequence === null ? [] : [[column.name, column.sequence]]))),
     }
   },
@@ -166,7 +169,7 @@ export const tableCatalog: TableCatalog = {
     )
     return runQuery(
       database,
-      `${versionCheck} ${conditions.join(' and ')} then '1' else 'changed' end)::int${clockColumn(tables, clockSql)}`,
+      `${versionCheck} ${conditions.join(' and ')} then '1' else 'changed' end)::int${clockColumn(tables, clockSql, nowSql)}`,
     ).then(([row]) => clockIn(row))
   },
 

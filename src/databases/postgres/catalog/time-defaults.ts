@@ -1,5 +1,6 @@
 /** Recognises the defaults that read PostgreSQL's clock, and builds the SQL that replaces them (`sql/time-defaults.ts`). */
-import { clockPlaceholder, digitsIn, leadUsMax, type RisingTime, timeDefaultOf } from '../../sql/time-defaults.ts'
+import { guardedTime } from '../../../connections/postgres/errors.ts'
+import { clockPlaceholder, digitsIn, guardedByChecks, leadUsMax, type RisingTime, timeDefaultOf } from '../../sql/time-defaults.ts'
 import type { TimeDefault } from '../../table-contract.ts'
 
 /** Matches a reading of the clock, as the server prints it. It also matches quoted text, so that no reading is found inside. */
@@ -14,21 +15,31 @@ export function timeDefaultsOf(
     readonly name: string
     readonly type: string
     readonly defaultSql: string | null
+    readonly mayInsert: boolean
     readonly isDefaultGuarded: boolean
   }[],
+  checks: readonly string[],
 ): TimeDefault[] {
-  return columns.flatMap(({ name, type, defaultSql, isDefaultGuarded }) => {
-    if (defaultSql === null || type === 'date' || isDefaultGuarded) return []
+  return columns.flatMap(({ name, type, defaultSql, mayInsert, isDefaultGuarded }) => {
+    if (defaultSql === null || type === 'date' || !mayInsert) return []
     const sql = withPlaceholders(defaultSql)
-    const countsMilliseconds = type === 'bigint' && /\b1000\b/.test(sql)
-    return timeDefaultOf(name, sql, countsMilliseconds ? 3 : digitsIn(`${type} ${sql}`))
+    const digits = type === 'bigint' && /\b1000\b/.test(sql) ? 3 : digitsIn(`${type} ${sql}`)
+    const defaults = guardedByChecks(timeDefaultOf(name, sql, digits, isDefaultGuarded), checks)
+    // `clock_timestamp()` rises by itself, and is closer to the clock than a time behind `now()`.
+    return defaults.filter(({ isGuarded }) => !isGuarded || !defaultSql.includes('clock_timestamp()'))
   })
 }
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */
-export const risingTimeSql = (time: RisingTime, floor: string, offset: string): string =>
-  time.sqlAt(
-    `least(greatest(statement_timestamp(), ${floor}::timestamp at time zone 'UTC') + ${offset} * interval '1 microsecond', statement_timestamp() + interval '${leadUsMax} microseconds')`,
+export function risingTimeSql(time: RisingTime, floor: string, offset: string): string {
+  const clock = time.staysBehind ? 'now()' : 'statement_timestamp()'
+  const limit = time.staysBehind ? clock : `${clock} + interval '${leadUsMax} microseconds'`
+  const sql = time.sqlAt(
+    `least(greatest(${clock}, ${floor}::timestamp at time zone 'UTC') + ${offset} * interval '1 microsecond', ${limit})`,
   )
+  return time.default.isGuarded ? `${guardedTime} ${sql}` : sql
+}
 
-export const clockSql = '(extract(epoch from clock_timestamp()) * 1000000)::bigint'
+const microsecondsOf = (time: string): string => `(extract(epoch from ${time}) * 1000000)::bigint`
+export const clockSql = microsecondsOf('clock_timestamp()')
+export const nowSql = microsecondsOf('now()')

@@ -6,7 +6,7 @@ import { isDate } from '../../../std/date.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
 import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'
-import { clockColumn, clockIn, withoutChecked } from '../../sql/time-defaults.ts'
+import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import type { TableCatalog, ValueType } from '../../table-contract.ts'
@@ -83,7 +83,7 @@ export const tableCatalog: TableCatalog = {
       sideEffects: sideEffectsOf(objects, create, definitions),
       cascades: cascading.length > 0 ? 'parent' : null,
       deferred: deferred.length > 0 ? 'keys' : null,
-      timeDefaults: withoutChecked(
+      timeDefaults: guardedByChecks(
         columnMetadata.flatMap((each) => timeDefaultsOf(each.name, each.defaultSql)),
         checks,
       ),

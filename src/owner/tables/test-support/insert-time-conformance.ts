@@ -1,4 +1,5 @@
 /** The shared test suite for the guarantee that the default times of new rows rise in the order of the commands. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../../test/support/tables.ts'
 import { table } from '../../../index.ts'
@@ -42,6 +43,22 @@ const leadSql: Record<Engine, string> = {
   mariadb: 'timestampdiff(microsecond, utc_timestamp(6), max(t0)) / 1000',
   sqlite: "(unixepoch(max(t0), 'subsec') - unixepoch('subsec')) * 1000",
 }
+
+/** The clock with milliseconds, as a trigger would read it. */
+const clockSql: Record<Engine, string> = { postgres: 'now()', mariadb: 'now(3)', sqlite: "datetime('subsec')" }
+const nowTextSql: Record<Engine, string> = {
+  postgres: "to_char(now(), 'YYYY-MM-DD HH24:MI:SS.MS')",
+  mariadb: 'cast(utc_timestamp(3) as char)',
+  sqlite: clockSql.sqlite,
+}
+
+/** Returns commands that each insert one row into `post`. */
+export const insertsOf = (firstId: number, count: number): Step[] =>
+  Array.from({ length: count }, (_, index) => (tables) => tables.post.insert({ id: firstId + index }))
+
+/** Returns a query for the rows of `post` whose time is not before the next row's. */
+export const tiesSql = (column: string): string =>
+  `select post.id from post join post later on later.id = post.id + 1 where later.${column} <= post.${column}`
 
 export function insertTimesOn(engine: Engine): void {
   const times = spellings[engine].map((_, index) => `t${index}`)
@@ -90,19 +107,46 @@ export function insertTimesOn(engine: Engine): void {
     expect(await shop.runExternal("select id from post where t0 = '2001-02-03 04:05:06'")).toEqual([{ id: 2 }])
   })
 
-  it('gives two default times of a row the same value, and keeps the defaults that a check mentions', async () => {
+  async function startChecked(check: string) {
     const [time] = spellings[engine]
-    const { handle, runExternal } = await openDatabase(
-      engine,
-      `create table post (id integer primary key, created ${time}, edited ${time}, opened ${time}, closed ${time}, check (closed >= opened))`,
-    )
-    const shop = await startSteps({ post: table<{ id: number }>(handle, 'post').key('id') })
+    const schema = `create table post (id integer primary key, created ${time}, edited ${time}, closed ${time}, check (${check}))`
+    const { handle, runExternal } = await openDatabase(engine, schema)
+    return { runExternal, ...(await startSteps({ post: table<{ id: number }>(handle, 'post').key('id') })) }
+  }
+
+  it('gives two default times of a row the same value', async () => {
+    const shop = await startChecked('id > 0')
     const step: Step = ({ post }) => {
       for (let id = 1; id < 90; id++) post.insert({ id, edited: '2001-02-03 04:05:06' })
       post.insert({ id: 90 })
     }
     expect(await shop.batch(step)).toEqual([null])
-    expect(await runExternal('select id from post where created = edited and opened < created')).toEqual([{ id: 90 }])
+    expect(await shop.runExternal('select id from post where created = edited')).toEqual([{ id: 90 }])
+  })
+
+  it('gives rising default times to a column that a check mentions, and none that is ahead of the clock', async () => {
+    const shop = await startChecked('closed >= created')
+    const close = `update post set closed = ${clockSql[engine]}`
+    const closeAll: Step = (_, { databases }) => databases.database.run({ sql: close, params: [] }).then(() => undefined)
+    expect(await shop.batch(...insertsOf(1, 20))).toEqual(Array(20).fill(null))
+    // Times that stay behind the clock need a millisecond between the batches for each row.
+    await sleep(25)
+    expect(await shop.alone(...insertsOf(21, 20), closeAll)).toEqual(Array(21).fill(null))
+    expect(await shop.runExternal(tiesSql('created'))).toEqual([])
+    expect(await shop.runExternal('select id from post where created <> edited')).toEqual([])
+  })
+
+  it('accepts a row whose check refuses an earlier time than the clock, and refuses an invalid row', async () => {
+    const shop = await startChecked('id > 0 and closed >= created')
+    const [{ now } = {}] = await shop.runExternal(`select ${nowTextSql[engine]} as now`)
+    const steps = insertsOf(2, 99)
+    const outcomes = await shop.batch(
+      ({ post }) => post.insert({ id: 1, created: now }),
+      ({ post }) => post.insert({ id: 0 }),
+      ...steps,
+    )
+    expect(outcomes).toEqual([null, expect.stringContaining('sql-failed'), ...steps.map(() => null)])
+    expect(await shop.runExternal(`${tiesSql('closed')} and later.closed <> post.closed`)).toEqual([])
   })
 
   it('never lets the default times fall, or run more than 100 ms ahead of the clock', async () => {
