@@ -58,6 +58,8 @@ export interface ColumnSchema {
   readonly isChecked: boolean
   /** True if the column is part of a unique index or a foreign key, so that changing it affects other rows. */
   readonly isRelated: boolean
+  /** True if a write to the column may change an index. Set only with `hidesChildTables`. */
+  readonly isIndexed?: boolean
 }
 
 export interface ForeignKey {
@@ -66,6 +68,8 @@ export interface ForeignKey {
   readonly columns: readonly string[]
   /** The referenced columns of the parent table, or null for the parent's primary key. */
   readonly parentColumns: readonly string[] | null
+  /** The identity of the parent table, if the parent's updates cascade. Set only with `hidesChildTables`. */
+  readonly updatedBy?: string
 }
 
 /** A column default that reads the clock. See `sql/time-defaults.ts`. */
@@ -138,8 +142,11 @@ export interface TableSchema {
 }
 
 export interface TableCatalog {
-  /** Set if `verify` cannot afford to check every fact. A schema is then read again after this time. */
-  readonly maxAgeMs?: number
+  /**
+   * True if the catalog cannot tell which foreign keys reference a table. Any index may then be referenced, and any
+   * change of an index may cascade into a table that is not declared.
+   */
+  readonly hidesChildTables?: boolean
   /**
    * Returns true if an UPDATE or DELETE by this key misses a row that another transaction replaces by DELETE and INSERT.
    * Such a write is preceded by a locking read with the option `rowKey`.

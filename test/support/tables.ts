@@ -61,6 +61,8 @@ export async function openDatabase(
   if (engine === 'mariadb') {
     const connection = await createConnection(url)
     afterTest(() => connection.end())
+    // MySQL 8.4 needs this setting to create a foreign key to columns that are not unique.
+    await connection.query('/*!80400 set session restrict_fk_on_non_standard_key = off */')
     return { handle, runExternal: async (sql) => (await connection.query(sql))[0] as never }
   }
   const client = new pg.Client(url)

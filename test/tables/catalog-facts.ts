@@ -1,5 +1,4 @@
 /** Tests schemas in which a wrong fact from an engine's catalog would make a batch differ from single commands. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
 import { accept, table } from '../../src/index.ts'
@@ -12,8 +11,6 @@ interface CatalogCase {
   readonly staysBatched?: boolean
   /** The statements that another program runs after the app has used the tables. */
   readonly migration?: readonly string[]
-  /** How long to wait after the migration. */
-  readonly waitMs?: number
   /** True if the app runs under a role to which row-level security applies. */
   readonly isRestricted?: boolean
   readonly steps: readonly Step[]
@@ -71,6 +68,14 @@ const repairedCascade: CatalogCase = {
   steps: [write('b', 'insert', { id: 1 }), write('a', 'insert', { id: 1 })],
   outcomes: ['violation', null],
 }
+
+const indexed = ['create table a (id integer primary key, n integer, key (n))', 'insert into a values (1, 1), (2, 2)']
+/** A migration that adds the table `c`, which the app does not declare. */
+const undeclared = (row: string, ...foreignKeys: string[]): string[] => [
+  `create table c (x integer, y integer, ${foreignKeys.map((key) => `foreign key ${key}`).join(', ')})`,
+  `insert into c values (${row})`,
+]
+const otherParent = [plain('b'), 'insert into b values (1, 1)']
 
 const cases: Record<Engine, Record<string, CatalogCase>> = {
   sqlite: {
@@ -217,11 +222,42 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
       ...earlyDuplicate,
     },
     'a new foreign key of a table that is not declared': {
-      statements: ['create table a (id integer primary key, n integer, key (n))', 'insert into a values (1, 1)'],
-      migration: ['create table c (n integer, foreign key (n) references a (n))', 'insert into c values (1)'],
-      waitMs: 5_000,
-      steps: [write('a', 'update', 1, { n: 2 }), write('a', 'update', 1, { n: 1 })],
+      statements: indexed,
+      migration: undeclared('1, 1', '(x) references a (n)'),
+      steps: [write('a', 'update', 1, { n: 3 }), write('a', 'update', 1, { n: 1 })],
       outcomes: ['violation', null],
+    },
+    'a new cascade that frees a row of another table': {
+      statements: [...indexed, ...otherParent],
+      migration: undeclared('1, 1', '(x) references a (id) on delete cascade', '(y) references b (id)'),
+      steps: [write('a', 'delete', 2), write('b', 'delete', 1), write('a', 'delete', 1)],
+      outcomes: [null, 'violation', null],
+    },
+    'a new cascade that frees a row of the same table': {
+      statements: indexed,
+      migration: undeclared('1, 2', '(x) references a (id) on delete cascade', '(y) references a (id)'),
+      steps: [write('a', 'delete', 2), write('a', 'delete', 1)],
+      outcomes: ['violation', null],
+    },
+    'a new cascade from a generated column, which needs a row of another table': {
+      statements: [
+        'create table a (id integer primary key, n integer, same integer as (n + 0) stored invisible, key (same))',
+        'insert into a (id, n) values (1, 1)',
+        ...otherParent,
+      ],
+      migration: undeclared('1, 1', '(x) references a (same) on update cascade', '(x) references b (id)'),
+      steps: [write('b', 'insert', { id: 4 }), write('a', 'update', 1, { n: 3 }), write('b', 'insert', { id: 3 })],
+      outcomes: [null, 'violation', null],
+    },
+    'a cascade through a table that is not declared': {
+      statements: [
+        ...indexed,
+        ...undeclared('1, 1', '(x) references a (n) on update cascade'),
+        'create table b (id integer primary key, n integer, foreign key (n) references c (x) on update cascade)',
+        'insert into b values (1, 1)',
+      ],
+      steps: [read('b', 1), write('a', 'update', 1, { n: 3 }), read('b', 1)],
+      outcomes: [1, null, 3],
     },
     'a cascade from a column that is not unique': {
       statements: [
@@ -238,7 +274,7 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
 
 export function describeCatalogFacts(engine: Engine): void {
   it.each(Object.entries(cases[engine]))('knows the effect of %s', async (_, each) => {
-    const { statements, staysBatched, isRestricted, migration, waitMs, steps, outcomes } = each
+    const { statements, staysBatched, isRestricted, migration, steps, outcomes } = each
     const { handle, runExternal } = await openDatabase(engine, 'create table if not exists unused (n integer)')
     if (isRestricted === true)
       await runExternal(`do $$ begin
@@ -253,7 +289,6 @@ export function describeCatalogFacts(engine: Engine): void {
       await shop.batch(...names.map((name) => write(name, 'delete', 0)))
       for (const statement of migration) await runExternal(statement)
     }
-    if (waitMs !== undefined) await sleep(waitMs)
     expect(await shop.batch(...steps)).toEqual(outcomes)
   })
 }

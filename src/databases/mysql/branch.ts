@@ -20,8 +20,8 @@
  *   because the server stops at the first statement that fails.
  * - Nothing is sent after the branch has ended. A database method that needs several statements stops before its next
  *   statement.
- * - Database calls are sent one at a time. A prepare or commit waits for calls that were not awaited, and fails if one
- *   of them failed.
+ * - Database calls are sent one at a time, except in a `WritePipeline`. A prepare or commit waits for calls that were
+ *   not awaited, and fails if one of them failed.
  */
 import type { Database, Row } from '../contract.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -36,7 +36,8 @@ import { checksMarks, IdMarks, type IdMarksHost } from './system-tables/id-marks
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import type { Result } from '../../connections/mysql/results.ts'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
-import { DatabaseMethods, type DatabaseMethodsOptions } from './methods/database-methods.ts'
+import { WritePipeline } from './methods/write-pipeline.ts'
+import { DatabaseMethods, type DatabaseMethodsOptions, isInterrupted } from './methods/database-methods.ts'
 
 /** How long the rollback of an aborted branch may take before its connection is closed, in milliseconds. */
 const abortTimeoutMs = 2_000
@@ -103,6 +104,8 @@ export class MysqlBranch implements Branch {
   #wrote = false
   /** Settles when all earlier calls have finished. The next call waits for this promise. */
   #lastCall: Promise<unknown> = Promise.resolve()
+  /** The pipeline of the last queued call, if it has one. */
+  #pipeline: WritePipeline | null = null
   /** The first failure since the last rollback to a savepoint. */
   #failure: unknown = null
   /** A failure that a rollback to a savepoint cannot recover from. */
@@ -133,7 +136,13 @@ export class MysqlBranch implements Branch {
 
   /** Runs one call of a database method in this branch. */
   runCall(call: MethodCall): Promise<readonly Row[] | number> {
-    return this.#enqueue((options) => this.#run(call, options))
+    if (call.method === 'sql' || call.isBuffered !== true || !this.#host.multiStatements)
+      return this.#enqueue((options) => this.#run(options, (limited) => this.#send(call, limited)))
+    const pipeline = this.#pipeline ?? new WritePipeline(this.#methods, this.#connection)
+    const running = this.#enqueue((options) => this.#run(options, (limited) => pipeline.runNext(limited)))
+    if (this.#state === 'open') pipeline.calls.push(call)
+    this.#pipeline = pipeline
+    return running
   }
 
   get wrote(): boolean {
@@ -353,10 +362,10 @@ export class MysqlBranch implements Branch {
     return { timeoutMs, own: true, interruptible: false, shape: 'the end of a branch', checkOpen: this.#assertNotEnded }
   }
 
-  #run(call: MethodCall, options: RunOptions): Promise<readonly Row[] | number> {
+  #run<T>(options: RunOptions, send: (options: RunOptions) => Promise<T>): Promise<T> {
     const ms = this.#rowWaitMs
-    if (ms === null || ms >= options.timeoutMs) return this.#send(call, options)
-    return this.#send(call, { ...options, timeoutMs: ms }).catch((error: unknown) => {
+    if (ms === null || ms >= options.timeoutMs) return send(options)
+    return send({ ...options, timeoutMs: ms }).catch((error: unknown) => {
       if (!HeadraceError.is(error) || error.code !== 'engine-timeout') throw error
       this.#fatalError ??= new HeadraceError('row-locked', error.message, { details: { database: this.participant }, cause: error })
       throw this.#fatalError
@@ -381,6 +390,7 @@ export class MysqlBranch implements Branch {
   /** Runs the branch's calls one at a time, in order. The first failure is recorded as a vote to abort the transaction. */
   #enqueue<T>(run: (options: RunOptions) => Promise<T>, { evenAfterFailure = false } = {}): Promise<T> {
     if (this.#state !== 'open') return Promise.reject(closedError(this.participant, this.gid))
+    this.#pipeline = null
     const running = this.#lastCall.then(async () => {
       this.#assertNotEnded()
       if (this.#fatalError !== null) throw this.#fatalError
@@ -419,7 +429,3 @@ const closedError = (name: string, gid: string): HeadraceError =>
     'transaction-closed',
     `The transaction ${gid} on MySQL '${name}' has ended: the call was not sent. Await every database call before the handler returns.`,
   )
-
-function isInterrupted(error: unknown): boolean {
-  return HeadraceError.is(error) && (error.code === 'engine-timeout' || error.code === 'wait-aborted')
-}

@@ -55,7 +55,13 @@ export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & 
 export type InternalUpsertOptions = UpsertOptions &
   Partial<ReturningOptions> & { readonly locksRows?: boolean; readonly schema?: TableSchema }
 
-export type TableCall<Rows = readonly Row[]> = { readonly table: string } & (
+/**
+ * The lists of rows or keys that come from the write buffer of table commands. Their calls have `isBuffered`: nobody
+ * reads the number of changed rows, and a delete must keep the order of its keys.
+ */
+export const bufferedRows = new WeakSet<readonly unknown[]>()
+
+export type TableCall<Rows = readonly Row[]> = { readonly table: string; readonly isBuffered?: boolean } & (
   | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }
   | { readonly method: 'selectKeys'; readonly rows: Rows; readonly options: InternalSelectOptions }
   | { readonly method: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
@@ -77,8 +83,10 @@ export function readerOf(run: RunCall): ReadDatabase {
 
 /** Creates the read-write database API of a transaction, which passes each call to `run`. */
 export function databaseOf(run: RunCall): Database {
-  const write = (rows: readonly unknown[], call: MethodCall): Promise<number> =>
-    rows.length === 0 ? Promise.resolve(0) : (allowUnawaited(run(call)) as Promise<number>)
+  const write = (rows: readonly unknown[], call: TableCall): Promise<number> =>
+    rows.length === 0
+      ? Promise.resolve(0)
+      : (allowUnawaited(run(bufferedRows.has(rows) ? { ...call, isBuffered: true } : call)) as Promise<number>)
   // This object is created for every batch. Its fields are copied explicitly, because an object spread with additional fields is
   // slow on Node 20.
   const { sql, run: runCompiled, selectIn } = readMethodsOf(run, true)

@@ -86,7 +86,7 @@ export function explainFallback({ reason, table, detail }: Fallback): Advice {
       }
     case 'side-effects': {
       const remedy = detail?.includes('TRIGGER privilege')
-        ? "Grant the TRIGGER privilege on the table directly to the app's account, not through a role."
+        ? "Grant the TRIGGER privilege on the table directly to the app's account, not through a role, and restart the app."
         : 'If a write reads and changes no other rows, list the columns that the database sets in the option `triggersSet` of table(). The list may be empty.'
       return { explanation: `${readAgain} that table ${detail}.`, remedy }
     }

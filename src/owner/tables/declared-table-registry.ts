@@ -6,7 +6,14 @@ import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
 import { hasGuardedTimes } from '../../databases/sql/time-defaults.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
-import { type ColumnSchema, type Predicted, type TableCatalog, type TableSchema, unknown } from '../../databases/table-contract.ts'
+import {
+  type ColumnSchema,
+  type ForeignKey,
+  type Predicted,
+  type TableCatalog,
+  type TableSchema,
+  unknown,
+} from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -39,6 +46,8 @@ export interface BoundTable {
    * The value is the reason for the resulting fallback. Null if there are no such side effects.
    */
   relatedWriteFallback: Fallback | null
+  /** The same for a change of any other indexed column. See `TableCatalog.hidesChildTables`. */
+  indexWriteFallback: Fallback | null
   /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
   readonly links: ForeignKeyLink[]
   readonly insertTimes: InsertTimes
@@ -142,6 +151,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
   for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
     const tables: BoundTable[] = []
     const hasCascadeChild = ofDatabase.some(({ schema }) => schema.cascades === 'child')
+    const openToCascades = ofDatabase.filter(({ schema }) => schema.foreignKeys.some((key) => mayCascadeFromIndex(key, ofDatabase)))
     const withPolicy = ofDatabase.find(
       ({ schema, declared }) => schema.readsOtherRows === true && declared.options.triggersSet === undefined,
     )
@@ -163,6 +173,9 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
         if (withPolicy !== undefined)
           table.anyWriteFallback ??= { reason: 'side-effects', table: withPolicy.schema.name, detail: 'has a policy that reads other rows' }
         if (cascades === 'parent' || hasCascadeChild) table.relatedWriteFallback = { reason: 'cascade', table: name, detail: null }
+        // A cascade cannot update the table in which it began.
+        if (openToCascades.some(({ schema }) => schema.identity !== table.schema.identity))
+          table.indexWriteFallback = table.relatedWriteFallback
         tables.push(table)
         for (const { declared } of same) bound.set(declared, table)
       }
@@ -171,6 +184,11 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
   }
   return bound
 }
+
+/** Returns false if no update cascades through the foreign key, or only a change of a declared table's unique or foreign key. */
+const mayCascadeFromIndex = ({ updatedBy, parentColumns }: ForeignKey, described: readonly DescribedTable[]): boolean =>
+  updatedBy !== undefined &&
+  !described.some(({ schema }) => schema.identity === updatedBy && parentColumns?.every((name) => schema.columns.get(name)?.isRelated))
 
 const sharesRows = (a: TableSchema, b: TableSchema): boolean =>
   a.descendants?.includes(b.identity) === true || b.descendants?.includes(a.identity) === true
@@ -199,6 +217,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     computed,
     anyWriteFallback,
     relatedWriteFallback: null,
+    indexWriteFallback: null,
     links: [],
     insertTimes,
   }

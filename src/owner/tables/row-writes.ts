@@ -3,6 +3,7 @@
  * to the database.
  */
 import type { InternalSelectOptions, ReadDatabase, Row, SqlValue } from '../../databases/contract.ts'
+import { bufferedRows } from '../../databases/sql/database-method-calls.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
@@ -25,7 +26,7 @@ export interface WriteShape {
   readonly added: readonly ColumnSchema[]
   readonly insertOnly: readonly string[]
   readonly createsRows: boolean
-  /** True if the write deletes a row, or changes a column of a unique index or a foreign key. */
+  /** True if the write deletes a row, or changes a column that is `isRelated` or `isIndexed`. */
   readonly isRelated: boolean
   /** Non-null if the write has side effects that may change any row of any table. The value is the reason for the resulting fallback. */
   readonly sideEffectFallback: Fallback | null
@@ -96,8 +97,10 @@ function newShape(
   const unchanged = [...add, ...insertOnly, ...schema.primaryKey]
   const settable = columns.filter(({ isInsertOnly }) => !isInsertOnly)
   const set = method === 'update' ? settable : method === 'upsert' ? settable.filter(({ name }) => !unchanged.includes(name)) : []
-  const isRelated = method === 'delete' || [...set, ...added].some((column) => column.isRelated)
-  const sideEffectFallback = table.anyWriteFallback ?? (isRelated ? table.relatedWriteFallback : null)
+  const changesKey = method === 'delete' || [...set, ...added].some((column) => column.isRelated)
+  const isRelated = changesKey || [...set, ...added].some((column) => column.isIndexed)
+  const sideEffectFallback =
+    table.anyWriteFallback ?? (changesKey ? table.relatedWriteFallback : isRelated ? table.indexWriteFallback : null)
   const isMergeable =
     method !== 'insert' &&
     !isRelated &&
@@ -185,20 +188,26 @@ export function mergeWrites(earlier: Write, later: Write): Write | null {
   return { shape, values, id }
 }
 
-/** Sends writes that have the same shape to the database as one statement. */
-export function sendWrites(shape: WriteShape, given: readonly Row[]): Promise<unknown> {
+/** Sends writes that have the same shape to the database as one statement. For `isBuffered`, see `bufferedRows`. */
+export function sendWrites(shape: WriteShape, given: readonly Row[], isBuffered = false): Promise<unknown> {
   const { table, method, createsRows, isTrial } = shape
-  if (!createsRows) return send(shape, given, none)
+  if (!createsRows) return send(shape, given, none, isBuffered)
   return table.insertTimes.write(table.schema, given, (rows, filled) => {
     if (isTrial && method === 'insert') sentTrials.set(rows, { table, key: given[0] as Row })
-    return send(shape, rows, filled)
+    return send(shape, rows, filled, isBuffered)
   })
 }
 
 /** `filled` names the columns whose default times were added to the rows. */
-function send({ table, method, added, insertOnly }: WriteShape, rows: readonly Row[], filled: readonly string[]): Promise<unknown> {
+function send(
+  { table, method, added, insertOnly }: WriteShape,
+  rows: readonly Row[],
+  filled: readonly string[],
+  isBuffered: boolean,
+): Promise<unknown> {
   const { database, key } = table
   const { name } = table.schema
+  if (isBuffered) bufferedRows.add(rows)
   switch (method) {
     case 'insert': {
       const options = { onConflict: 'fail', schema: table.schema } as const
@@ -217,8 +226,11 @@ function send({ table, method, added, insertOnly }: WriteShape, rows: readonly R
       }
       return database.upsertMany(name, key, rows, options)
     }
-    case 'delete':
-      return database.deleteIn(name, ...asArguments(key, rows))
+    case 'delete': {
+      const [columns, keys] = asArguments(key, rows)
+      if (isBuffered) bufferedRows.add(keys)
+      return database.deleteIn(name, columns, keys)
+    }
   }
 }
 

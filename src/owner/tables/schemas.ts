@@ -15,7 +15,7 @@ export type DeclaredTable = Tables[string]
 
 export class TableSchemas {
   readonly #handles: ReadonlyMap<string, CatalogHandle>
-  readonly #cache = new Map<DeclaredTable, { readonly schema: TableSchema; readonly readAt: number }>()
+  readonly #cache = new Map<DeclaredTable, TableSchema>()
   readonly #insertTimes = new Map<string, InsertTimes>()
 
   /**
@@ -37,12 +37,10 @@ export class TableSchemas {
 
   /** Throws 'table-invalid' if the declaration does not match the database. */
   async of(declared: DeclaredTable, database: ReadDatabase): Promise<TableSchema> {
-    const catalog = this.catalogOf(declared)
     const cached = this.#cache.get(declared)
-    const readAt = performance.now()
-    if (cached !== undefined && readAt - cached.readAt < (catalog.maxAgeMs ?? Number.POSITIVE_INFINITY)) return cached.schema
-    const schema = validateDeclaration(declared, await catalog.describe(database, declared.name))
-    this.#cache.set(declared, { schema, readAt })
+    if (cached !== undefined) return cached
+    const schema = validateDeclaration(declared, await this.catalogOf(declared).describe(database, declared.name))
+    this.#cache.set(declared, schema)
     return schema
   }
 

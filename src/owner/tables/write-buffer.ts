@@ -4,9 +4,10 @@
  * only if the database cannot observe the difference: the same rows must result, and a write that the database would
  * refuse in its original position must still be refused.
  */
-import type { Row } from '../../databases/contract.ts'
+import type { Database, Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { type BoundTable, idOf, type ForeignKeyLink } from './declared-table-registry.ts'
+import { HiddenChildOrder } from './hidden-children.ts'
 import { isCertain, lockRows, mergeWrites, type WriteShape, sendWrites, type Write } from './row-writes.ts'
 
 export class WriteLog {
@@ -65,7 +66,7 @@ export class WriteLog {
     this.#mergeable.clear()
     for (const [table, keys] of this.#unlocked) this.#planned.push(() => lockRows(table, [...keys.values()]))
     this.#unlocked.clear()
-    for (const { shape, rows } of plan.statements) this.#planned.push(() => sendWrites(shape, rows))
+    for (const { shape, rows } of plan.statements) this.#planned.push(() => sendWrites(shape, rows, shape.table.catalog.hidesChildTables))
   }
 }
 
@@ -121,6 +122,7 @@ class StatementPlan {
   readonly #lastOfShape = new Map<WriteShape, number>()
   readonly #tables = new Map<BoundTable, TableUse>()
   readonly #links = new Map<ForeignKeyLink, { readonly child: LastUse; readonly parent: LastUse }>()
+  readonly #hidden = new Map<Database, HiddenChildOrder>()
   /**
    * The index of the last buffered statement whose side effects could change any row of any table. No later write may
    * be moved before that statement.
@@ -131,7 +133,11 @@ class StatementPlan {
     const { shape, values, id } = write
     const references = shape.createsRows ? this.#referencesOf(write) : []
     let index = this.#lastOfShape.get(shape) ?? -1
-    let after = this.#mustFollow(write, index)
+    const { catalog, database } = shape.table
+    const hidden = catalog.hidesChildTables === true ? entryOf(this.#hidden, database, () => new HiddenChildOrder()) : undefined
+    // Deletes cannot conflict with each other, so they may share a statement.
+    const mayShare = hidden?.mayShare(write) ?? shape.method === 'delete'
+    let after = Math.max(this.#mustFollow(write, index, mayShare), hidden?.mustFollow(write, mayShare ? index : null) ?? -1)
     for (const reference of references) after = Math.max(after, reference.other.of(reference.id))
     if (index <= after) {
       index = this.statements.push({ shape, rows: [] }) - 1
@@ -140,6 +146,7 @@ class StatementPlan {
     this.statements[index]?.rows.push(values)
     const use = this.#useOf(shape.table)
     use.rows.note(id, index)
+    hidden?.note(write, index)
     if (shape.createsRows) use.created = index
     if (shape.isRelated) use.related = index
     if (shape.sideEffectFallback !== null) this.#barrier = index
@@ -148,19 +155,19 @@ class StatementPlan {
 
   /**
    * Returns the index of the last buffered statement that must run before this write. `candidate` is the index of the
-   * last statement that the write could join, because it has the same table, method and columns.
+   * last statement that the write could join, because it has the same table, method and columns. `mayShare` is true if
+   * a related write may join other related writes.
    */
-  #mustFollow({ shape, id }: Write, candidate: number): number {
+  #mustFollow({ shape, id }: Write, candidate: number, mayShare: boolean): number {
     if (shape.sideEffectFallback !== null) return this.statements.length - 1
     const { table, method, createsRows, isRelated } = shape
     const own = this.#useOf(table)
     // Two inserts with the same key fail whether or not they share a statement, so they need not be separated.
     let after = Math.max(this.#barrier, method === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
     if (!createsRows && !isRelated) return after
-    // Writes that create rows keep their order, because the database may assign sequential numbers to the new rows. Deletes
-    // cannot conflict with each other, so they may share a statement.
+    // Writes that create rows keep their order, because the database may assign sequential numbers to the new rows.
     if (isRelated || own.created !== candidate) after = Math.max(after, own.created)
-    if (method !== 'delete' || own.related !== candidate) after = Math.max(after, own.related)
+    if (!mayShare || own.related !== candidate) after = Math.max(after, own.related)
     for (const { child, parent } of table.links) {
       const other = this.#useOf(child === table ? parent : child)
       after = Math.max(after, other.related, isRelated ? other.created : -1)

@@ -1,4 +1,8 @@
-/** Describes the tables that an app declares with `table()`, mostly from SHOW CREATE TABLE (`definition.ts`). */
+/**
+ * Describes the tables that an app declares with `table()`, mostly from SHOW CREATE TABLE (`definition.ts`). The foreign
+ * keys that reference a table stay unknown. A search would open every table of the server, and still miss the tables
+ * that the account may not see.
+ */
 import type { Row } from '../../contract.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
@@ -9,7 +13,7 @@ import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { linesOf, namesIn, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
-import { seesTriggersSql, triggerExistsSql } from './triggers.ts'
+import { seesTriggersSql, type TableCondition, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, keySignatureOf, quoted } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
 
@@ -17,29 +21,24 @@ import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../m
 const nameLiteral = (name: string): string =>
   name.includes('\\') ? `_utf8mb4 x'${Buffer.from(name).toString('hex')}'` : `'${name.replaceAll("'", "''")}'`
 
-/** Returns an SQL condition that selects a table in information_schema. */
-function tableCondition(name: string, schemaColumn = 'table_schema', tableColumn = 'table_name'): string {
-  const [schema, table] = splitTableName(name)
-  return `${schemaColumn} = ${schema === null ? 'database()' : nameLiteral(schema)} and ${tableColumn} = ${nameLiteral(table)}`
+function schemaSql(name: string): string {
+  const [schema] = splitTableName(name)
+  return schema === null ? 'database()' : nameLiteral(schema)
 }
 
-const hasTriggersSql = (name: string): string => triggerExistsSql((...columns) => tableCondition(name, ...columns))
+/** Returns an SQL condition that selects a table in information_schema. */
+const tableCondition = (name: string, schemaColumn = 'table_schema', tableColumn = 'table_name'): string =>
+  `${schemaColumn} = ${schemaSql(name)} and ${tableColumn} = ${nameLiteral(splitTableName(name)[1])}`
 
-/**
- * Returns an SQL condition that is true if a cascading foreign key references the table. Only the table's own schema is
- * searched, because MariaDB opens every table that it searches.
- */
-const hasCascadingChildSql = (name: string): string => `exists (select 1 from information_schema.referential_constraints
-  where ${tableCondition(name, 'constraint_schema', 'referenced_table_name')}
-    and (delete_rule not in ('NO ACTION', 'RESTRICT') or update_rule not in ('NO ACTION', 'RESTRICT')))`
+/** Returns an SQL expression for whether the table has triggers: 'yes', 'no' or 'unknown'. */
+function triggersSql(name: string): string {
+  const isTable: TableCondition = (...columns) => tableCondition(name, ...columns)
+  return `case when ${triggerExistsSql(isTable)} then 'yes' when ${seesTriggersSql(isTable, schemaSql(name))} then 'no' else 'unknown' end`
+}
 
-/** Returns a query for a table's properties. */
-const tableQuery = (
-  name: string,
-): string => `select concat(table_schema, '.', table_name) as identity, ${hasTriggersSql(name)} as has_triggers,
-  ${seesTriggersSql((...columns) => tableCondition(name, ...columns))} as sees_triggers,
-  ${hasCascadingChildSql(name)} as has_cascading_child, table_type as kind
-from information_schema.tables t where ${tableCondition(name)}`
+const tableQuery = (name: string): string =>
+  `select table_schema as schema_name, table_name as name, ${triggersSql(name)} as has_triggers, table_type as kind
+from information_schema.tables where ${tableCondition(name)}`
 
 /**
  * Returns a query that checks whether a table exists. In a transaction, MariaDB's information_schema omits a table that
@@ -52,15 +51,16 @@ const columnsQuery = (name: string): string => `select column_name as name, colu
   character_maximum_length as length, character_set_name as charset, collation_name as collation
 from information_schema.columns where ${tableCondition(name)} order by ordinal_position`
 
-/** Returns a query for the columns that foreign keys of the same schema reference. InnoDB does not require them to be unique. */
-const referencedColumnsQuery = (name: string): string => `select referenced_column_name as name from information_schema.key_column_usage
-where ${tableCondition(name, 'table_schema', 'referenced_table_name')}`
+const versionOf = (definition: string | null, triggers: unknown): string => `${textOf(triggers)} ${definition}`
 
-const versionOf = (definition: string | null, triggers: unknown): string => `${Number(triggers)} ${definition}`
+/**
+ * The identities of the tables on which the account has lacked the TRIGGER privilege. After a grant on the schema, MySQL
+ * lists the privilege at once, but keeps hiding triggers from the sessions that are already open.
+ */
+const lackedPrivilege = new Set<string>()
 
 export const tableCatalog: TableCatalog = {
-  // The search for the foreign keys of other tables opens every table of the schema.
-  maxAgeMs: 5_000,
+  hidesChildTables: true,
   missesReplacedRows: ({ primaryKey }, key) => keySignatureOf(key) !== keySignatureOf(primaryKey),
 
   async describe(database, name) {
@@ -70,11 +70,13 @@ export const tableCatalog: TableCatalog = {
     // during the following queries.
     const definition = definitionOf(await runQuery(database, definitionQuery(name)))
     const columns = await runQuery(database, columnsQuery(name))
-    const referenced = await runQuery(database, referencedColumnsQuery(name))
     if (table === undefined || columns.length === 0) throw tableChangedError(name)
     const lines = linesOf(definition)
     const foreignKeyLines = lines.filter((line) => /^CONSTRAINT (`[^`]*`)+ FOREIGN KEY/.test(line))
-    const foreignKeys = foreignKeyLines.map(foreignKeyOf)
+    const schemaName = textOf(table['schema_name'])
+    const identity = `${schemaName}.${textOf(table['name'])}`
+    if (textOf(table['has_triggers']) === 'unknown') lackedPrivilege.add(identity)
+    const foreignKeys = foreignKeyLines.map((line) => foreignKeyOf(line, schemaName))
     const columnMetadata = columns.map((column) => {
       const extra = textOf(column['extra'])
       const line = lines.find((each) => each.startsWith(`${quoted(String(column['name']))} `))
@@ -87,24 +89,25 @@ export const tableCatalog: TableCatalog = {
       }
     })
     const checks = lines.flatMap((line) => /\b(?:CHECK|AS) \(.*|KEY .*\(.*\(.*/.exec(line) ?? [])
-    const relations = [
-      ...uniqueIndexesOf(lines),
-      ...foreignKeys.flatMap((key) => key.columns),
-      ...referenced.map((column) => textOf(column['name'])),
-    ]
-    // Remove invisible columns only now, because a unique index on a generated one also constrains its source columns.
+    const relations = [...uniqueIndexesOf(lines), ...foreignKeys.flatMap((key) => key.columns)]
+    const indexes = lines.flatMap((line) => /^(?:PRIMARY |UNIQUE )?KEY [^(]*(\(.*)/.exec(line)?.[1] ?? [])
+    const indexed = columnSchemasOf(columnMetadata, checks, indexes)
+    const isIndexed = (column: unknown): boolean => indexed.get(String(column))?.isRelated === true
+    const indexesEveryUpdate = columns.some((column) => /on update/i.test(textOf(column['extra'])) && isIndexed(column['name']))
     const schemas = columnSchemasOf(columnMetadata, checks, relations)
+    for (const [column, schema] of schemas) schemas.set(column, { ...schema, isIndexed: indexesEveryUpdate || isIndexed(column) })
+    // Remove invisible columns only now, because an index on a generated one also covers its source columns.
     for (const column of columns) if (/invisible/i.test(textOf(column['extra']))) schemas.delete(String(column['name']))
     return {
       name,
-      identity: textOf(table['identity']),
+      identity,
       version: versionOf(definition, table['has_triggers']),
       columns: schemas,
       primaryKey: primaryKeyOf(lines),
       uniqueKeys: uniqueKeysOf(lines),
       foreignKeys,
-      sideEffects: sideEffectsOf(table),
-      cascades: cascadesOf(table, foreignKeyLines),
+      sideEffects: sideEffectsOf(table, identity),
+      cascades: foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line)) ? 'child' : null,
       timeDefaults: guardedByChecks(
         columnMetadata.flatMap((each, index) => timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql)),
         checks,
@@ -118,7 +121,7 @@ export const tableCatalog: TableCatalog = {
     const [[triggers], ...definitions] = await Promise.all([
       selectAndCheckMarks(
         database,
-        `select ${tables.map(({ name }, index) => `${hasTriggersSql(name)} as t${index}`).join(', ')}${clockColumn(tables, clockSql)}`,
+        `select ${tables.map(({ name }, index) => `${triggersSql(name)} as t${index}`).join(', ')}${clockColumn(tables, clockSql)}`,
       ),
       ...tables.map(({ name }) => runQuery(database, definitionQuery(name))),
     ])
@@ -141,26 +144,17 @@ function defaultIn(line: string): string | null {
   return found !== null && /[?\ufffd]/.test(found) ? 'unknown' : found
 }
 
-function foreignKeyOf(line: string): ForeignKey {
+function foreignKeyOf(line: string, schemaName: string): ForeignKey {
   const [, columns, parent, parentColumns] = /FOREIGN KEY \((.*?`)\) REFERENCES (.*?`) \((.*?`)\)/.exec(line) ?? []
-  return { parent: namesIn(parent).at(-1)?.toLowerCase() ?? '', columns: namesIn(columns), parentColumns: namesIn(parentColumns) }
+  const path = [schemaName, ...namesIn(parent)].slice(-2)
+  const key = { parent: path.at(-1)?.toLowerCase() ?? '', columns: namesIn(columns), parentColumns: namesIn(parentColumns) }
+  return / ON UPDATE (CASCADE|SET)/.test(line) ? { ...key, updatedBy: path.join('.') } : key
 }
 
-/**
- * Returns whether the table is the parent or the child of a cascading foreign key. Detecting child tables is enough to
- * find every cascade into the tables that commands read. Parent tables are detected too, because a cascade may change a
- * table that the app has not declared. The foreign keys of that undeclared table may determine whether a later write is
- * refused.
- */
-function cascadesOf({ has_cascading_child }: Row, foreignKeyLines: readonly string[]): 'parent' | 'child' | null {
-  if (foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line))) return 'child'
-  return Number(has_cascading_child) === 1 ? 'parent' : null
-}
-
-function sideEffectsOf({ has_triggers, sees_triggers, kind }: Row): string | null {
-  if (Number(has_triggers) === 1) return 'has triggers'
+function sideEffectsOf({ has_triggers, kind }: Row, identity: string): string | null {
+  if (textOf(has_triggers) === 'yes') return 'has triggers'
   if (textOf(kind) !== 'BASE TABLE') return 'is a view or a system-versioned table'
-  return Number(sees_triggers) === 1 ? null : 'may have triggers, which an account without the TRIGGER privilege cannot see'
+  return lackedPrivilege.has(identity) ? 'may have triggers, which an account without the TRIGGER privilege cannot see' : null
 }
 
 const integerBits: Readonly<Record<string, number>> = { tinyint: 8, smallint: 16, mediumint: 24, int: 32, bigint: 64 }

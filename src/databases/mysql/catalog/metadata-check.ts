@@ -33,9 +33,13 @@ export class MetadataCheck {
     this.#checked.clear()
   }
 
+  isChecked(table: TableMetadata): boolean {
+    return table.definition === null || this.#checked.has(table)
+  }
+
   /** Runs statements on a table, in one call if possible. Throws 'sql-conflict' if the table has been altered. */
   async send(table: TableMetadata, texts: readonly string[], connection: Connection, options: RunOptions): Promise<Result[]> {
-    const isChecked = table.definition === null || this.#checked.has(table)
+    const isChecked = this.isChecked(table)
     const all = isChecked ? texts : [...texts, definitionQuery(table.name)]
     const joinedSql = all.join('; ')
     const calls = this.#options.multiStatements && connection.fits(joinedSql) ? [joinedSql] : all

@@ -90,7 +90,7 @@ export class TableMetadataCache {
     // and compared with this one. That detects any change made during the metadata queries below.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
     const [table] = await query(
-      `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${triggerExistsSql(isTable, 'INSERT')} as has_insert_trigger, ${seesTriggersSql(isTable)} as sees_triggers from information_schema.tables t where ${where}`,
+      `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${triggerExistsSql(isTable, 'INSERT')} as has_insert_trigger, ${seesTriggersSql(isTable, 't.table_schema')} as sees_triggers from information_schema.tables t where ${where}`,
     )
     if (table === undefined && definition === null)
       throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)

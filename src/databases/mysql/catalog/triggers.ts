@@ -26,11 +26,12 @@ const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(
 
 /**
  * Returns an SQL condition that is true if the account has the TRIGGER privilege, without which the server hides
- * triggers. The query must select from `information_schema.tables t`. The condition misses a privilege that is granted
+ * triggers. `schema` is an SQL expression for the table's schema. The condition misses a privilege that is granted
  * through a role, because the privilege views omit such grants.
  */
 export const seesTriggersSql = (
   isTable: TableCondition,
+  schema: string,
 ): string => `exists (select 1 from information_schema.user_privileges where ${triggerGrantedSql})
-    or exists (select 1 from information_schema.schema_privileges where ${triggerGrantedSql} and t.table_schema like table_schema)
+    or exists (select 1 from information_schema.schema_privileges where ${triggerGrantedSql} and ${schema} like table_schema)
     or exists (select 1 from information_schema.table_privileges where ${triggerGrantedSql} and ${isTable('table_schema', 'table_name')})`

@@ -61,6 +61,11 @@ const rowChangedError = (database: string, table: string): HeadraceError =>
     },
   )
 
+const needsResponse = new Error('The call needs a response from the server.')
+
+export const isInterrupted = (error: unknown): boolean =>
+  HeadraceError.is(error) && (error.code === 'engine-timeout' || error.code === 'wait-aborted')
+
 /** Runs database methods on one connection, either for one transaction or for a single read. */
 export class DatabaseMethods {
   readonly #options: DatabaseMethodsOptions
@@ -82,12 +87,30 @@ export class DatabaseMethods {
     }
     recordVariables(connection.state, this.#scope, call)
     try {
-      return await this.#run(call, connection, options)
+      return await this.#run(call, new MethodExecution(this.#options, this.#metadataCheck, connection, options))
     } catch (error) {
       // The statement may have failed because the table was altered and its cached metadata is stale.
       const mayBeStaleMetadata = HeadraceError.is(error) && error.code === 'sql-failed' && error.details?.['errno'] !== errno.duplicateKey
       if (mayBeStaleMetadata && call.method !== 'sql') this.#options.catalog.invalidate(call.table)
       throw error
+    }
+  }
+
+  /** Returns the statements of a write without sending them. Returns null if the call fails, or needs a response from the server. */
+  async statementsOf(call: MethodCall, connection: Connection, options: RunOptions): Promise<string[] | null> {
+    if (clearingSql(connection.state, this.#scope) !== null) return null
+    const statements: string[] = []
+    const collect: MetadataCheck['send'] = async (table, texts) => {
+      if (!this.#metadataCheck.isChecked(table) || /^(select|set|savepoint) /.test(texts[0] ?? '')) throw needsResponse
+      statements.push(...texts)
+      return []
+    }
+    try {
+      await this.#run(call, new MethodExecution(this.#options, this.#metadataCheck, connection, options, collect))
+      return statements
+    } catch (error) {
+      if (isInterrupted(error)) throw error
+      return null
     }
   }
 
@@ -104,8 +127,7 @@ export class DatabaseMethods {
     this.#metadataCheck.invalidate()
   }
 
-  async #run(call: MethodCall, connection: Connection, options: RunOptions): Promise<Row[] | number> {
-    const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)
+  async #run(call: MethodCall, execution: MethodExecution): Promise<Row[] | number> {
     switch (call.method) {
       case 'sql':
         return execution.sql(call)
@@ -136,12 +158,14 @@ export class DatabaseMethods {
           call.table,
           [call.column],
           call.values.map((value) => [value]),
+          call.isBuffered,
         )
       case 'deleteKeys':
         return execution.delete(
           call.table,
           Object.keys(call.rows[0] ?? {}),
           call.rows.map((row) => Object.values(row)),
+          call.isBuffered,
         )
     }
   }
@@ -153,12 +177,20 @@ class MethodExecution implements StatementSender {
   readonly #metadataCheck: MetadataCheck
   readonly #connection: Connection
   readonly #run: RunOptions
+  readonly #send: MetadataCheck['send']
 
-  constructor(options: DatabaseMethodsOptions, metadataCheck: MetadataCheck, connection: Connection, run: RunOptions) {
+  constructor(
+    options: DatabaseMethodsOptions,
+    metadataCheck: MetadataCheck,
+    connection: Connection,
+    run: RunOptions,
+    send = metadataCheck.send.bind(metadataCheck),
+  ) {
     this.#options = options
     this.#metadataCheck = metadataCheck
     this.#connection = connection
     this.#run = run
+    this.#send = send
   }
 
   get name(): string {
@@ -202,7 +234,7 @@ class MethodExecution implements StatementSender {
     const table = await catalog.get(name, keyColumns, this.#connection, this.#run)
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     const literals = this.#keyLiterals(columns, keys)
-    const lists = this.#inListsOf(columns, literals)
+    const lists = this.chunks(constantsOf(columns, literals).map((constant) => [constant])).map((chunk) => chunk.join(', '))
     // The same row can match two of the IN lists, if the lists contain different keys that the server treats as equal.
     const mayRepeat = lists.length > 1 && !areDistinct(columns, literals)
     const floats = lossyFloatsOf(table, options.columns)
@@ -242,15 +274,20 @@ class MethodExecution implements StatementSender {
     return rows
   }
 
-  async delete(name: string, keyColumns: readonly string[], keys: readonly (readonly SqlValue[])[]): Promise<number> {
+  /** If `isOrdered` is true, the rows are deleted in the order of the keys, because one row's cascade may free another row. */
+  async delete(name: string, keyColumns: readonly string[], keys: readonly (readonly SqlValue[])[], isOrdered = false): Promise<number> {
     const { names, catalog } = this.#options
-    const head = `delete from ${names.table(name)} where ${keyColumns.length === 1 ? names.columns(keyColumns) : `(${names.columns(keyColumns)})`} in`
+    const keyIn = `${keyColumns.length === 1 ? names.columns(keyColumns) : `(${names.columns(keyColumns)})`} in`
+    const head = `delete from ${names.table(name)} where ${keyIn}`
     const table = await catalog.getWritable(name, keyColumns, this.#connection, this.#run)
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     this.#options.onWrite()
     let changed = 0
-    for (const list of this.#inListsOf(columns, this.#keyLiterals(columns, keys)))
-      changed += changedRows((await this.send(table, [`${head} (${list})`], head))[0])
+    const constants = constantsOf(columns, this.#keyLiterals(columns, keys))
+    for (const chunk of this.chunks(constants.map((constant) => (isOrdered ? [constant, `${keyIn} (${constant})`] : [constant])))) {
+      const order = isOrdered && chunk.length > 1 ? ` order by field(1, ${chunk.map(([, matches]) => matches).join(', ')})` : ''
+      changed += changedRows((await this.send(table, [`${head} (${chunk.map(([constant]) => constant).join(', ')})${order}`], head))[0])
+    }
     return changed
   }
 
@@ -373,7 +410,7 @@ class MethodExecution implements StatementSender {
 
   send(table: TableMetadata, texts: readonly string[], shape: string): Promise<Result[]> {
     const connection = this.#connection
-    return this.#metadataCheck.send(
+    return this.#send(
       table,
       texts.map((text) => exemptFromSafeUpdates(text, connection.state)),
       connection,
@@ -384,16 +421,16 @@ class MethodExecution implements StatementSender {
   refuseAltered(table: TableMetadata): never {
     return this.#metadataCheck.refuseAltered(table)
   }
+}
 
-  /** Formats the keys as IN lists, each small enough for one statement. */
-  #inListsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
-    // Leave out null keys if possible, because MySQL matches no TIME value in a list that contains a null.
-    const possible = keys.filter((key) => !key.includes('null'))
-    const constants = (possible.length > 0 ? possible : keys).map((key) =>
-      columns.map((column, position) => keyConstant(column, key[position] as string)),
-    )
-    return this.chunks(constants).map((chunk) => (columns.length > 1 ? valuesOf(chunk) : chunk.map(([constant]) => constant).join(', ')))
-  }
+/** Formats each key as an element of an IN list. */
+function constantsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
+  // Leave out null keys if possible, because MySQL matches no TIME value in a list that contains a null.
+  const possible = keys.filter((key) => !key.includes('null'))
+  return (possible.length > 0 ? possible : keys).map((key) => {
+    const constants = columns.map((column, position) => keyConstant(column, key[position] as string))
+    return columns.length > 1 ? valuesOf([constants]) : (constants[0] as string)
+  })
 }
 
 /**

@@ -1,0 +1,66 @@
+/**
+ * Sends consecutive buffered writes of table commands in one round trip. The server does not report which statement of
+ * a round trip has failed. So after a failure, the writes are rolled back and repeated one by one.
+ */
+import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import type { Row } from '../../contract.ts'
+import type { MethodCall } from '../../sql/database-method-calls.ts'
+import type { DatabaseMethods } from './database-methods.ts'
+
+/** Fewer calls are sent one by one, so that a lock timeout shows which rows were locked. */
+const callsMin = 4
+/** All statements of a round trip share one timeout. */
+const callsMax = 100
+const charactersMax = 256 * 1024
+
+export class WritePipeline {
+  readonly calls: MethodCall[] = []
+  readonly #methods: DatabaseMethods
+  readonly #connection: Connection
+  #next = 0
+  /** The calls before `end` were sent together. */
+  #sent = { end: 0, isApplied: false }
+  #failure: unknown = null
+
+  constructor(methods: DatabaseMethods, connection: Connection) {
+    this.#methods = methods
+    this.#connection = connection
+  }
+
+  /** Runs the next of `calls`, unless it was sent with an earlier call. */
+  async runNext(options: RunOptions): Promise<Row[] | number> {
+    const at = this.#next++
+    if (this.#failure !== null) throw this.#failure
+    try {
+      if (at >= this.#sent.end && this.calls.length - at >= callsMin) await this.#sendFrom(at, options)
+      if (at < this.#sent.end && this.#sent.isApplied) return 0
+      return await this.#methods.run(this.calls[at] as MethodCall, this.#connection, options)
+    } catch (error) {
+      this.#failure = error
+      throw error
+    }
+  }
+
+  async #sendFrom(at: number, options: RunOptions): Promise<void> {
+    const connection = this.#connection
+    let [text, end] = ['savepoint headrace_writes', at]
+    for (const call of this.calls.slice(at, at + callsMax)) {
+      const statements = await this.#methods.statementsOf(call, connection, options)
+      const longer = [text, ...(statements ?? [])].join('; ')
+      if (statements === null || longer.length > charactersMax || !connection.fits(longer)) break
+      ;[text, end] = [longer, end + 1]
+    }
+    if (end - at < 2) return
+    this.#sent = { end, isApplied: false }
+    try {
+      await connection.run(text, { ...options, shape: 'the writes of several commands' })
+      this.#sent.isApplied = true
+    } catch (error) {
+      const code = HeadraceError.is(error) ? error.code : null
+      // A lock timeout is repeated only if that takes no time.
+      if (code !== 'sql-failed' && !(code === 'row-locked' && connection.state.lockWaitS === 0)) throw error
+      await connection.run('rollback to savepoint headrace_writes', options)
+    }
+  }
+}
