@@ -38,7 +38,7 @@ async function startQueries(bank: DatabaseHandle) {
   const queries = {
     patient: query('patient', { ...definition, timeoutMs: 15_000 }),
     hasty: query('hasty', { ...definition, timeoutMs: 100 }),
-    keyed: query('keyed', { ...definition, timeoutMs: 15_000, key: String, ttlMs: 1 }),
+    keyed: query('keyed', { ...definition, timeoutMs: 15_000, key: String }),
     plain: query('plain', { input: z.int(), databases: { bank }, load: definition.load }),
   }
   const touch = command('touch', { input: z.int(), key: (id) => id, tables: { accounts }, run: () => accept() })
@@ -240,19 +240,20 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
 
   test('may await a query whose load other callers share, or a query without tables', async () => {
     const ask = await startQueries((await openWithReaders(2)).handle)
-    const shared = sumAround(() => sleep(25))
-    const plain: Load = ({ bank }) => bank.sql`select 1`
-    const sharing = sumAround(async () => {
-      await sleep(25)
-      await ask(shared, 'keyed')
+    const [hasRead, isShared] = [deferred<void>(), deferred<void>()]
+    const shared = sumAround(() => {
+      hasRead.resolve()
+      return isShared.promise
     })
-    // The keyed query is loading at all times, for a caller that is no query.
-    let isDone = false
-    const keepLoading = async (): Promise<unknown> => isDone || ask(shared, 'keyed').then(() => sleep(2).then(keepLoading))
-    const loading = keepLoading()
-    expect(await distinctResults(4, () => ask(sharing))).toEqual([1_000])
-    isDone = true
-    await loading
+    const loading = ask(shared, 'keyed')
+    await hasRead.promise
+    // These two queries take both connections, so the first runs of `sharing` and `shared` are lost.
+    const takeBoth = () => ask(({ accounts }) => accounts.get(1).then(() => ask(({ accounts }) => accounts.get(1).then(() => sleep(25)))))
+    let runs = 0
+    const sharing = sumAround(() => (++runs === 1 ? takeBoth() : Promise.all([ask(shared, 'keyed'), isShared.resolve()])))
+    expect([await ask(sharing), await loading, runs]).toEqual([1_000, 1_000, 2])
+
+    const plain: Load = ({ bank }) => bank.sql`select 1`
     expect(await distinctResults(2, () => ask(sumAround(() => ask(plain, 'plain'))))).toEqual([1_000])
   })
 
