@@ -100,7 +100,7 @@ export interface TableSchema {
   /** True if a write to any table may change which rows of this table are visible, as with a policy that has a subquery. */
   readonly readsOtherRows?: boolean
   readonly hasRowSecurity?: boolean
-  /** True if the table's policies apply to the account, so that two of its connections may see different rows. */
+  /** True if a policy or a lack of privileges may hide rows from the account, unless it chooses a tenant or a role. */
   readonly hidesRows?: boolean
   /** A string that changes whenever the table's definition changes. */
   readonly version: string
@@ -152,6 +152,11 @@ export interface TableCatalog {
    * Such a write is preceded by a locking read with the option `rowKey`.
    */
   missesReplacedRows?(table: TableSchema, key: readonly string[]): boolean
+  /**
+   * Returns the name under which another connection can read all committed rows of the table that this transaction uses,
+   * or null if it cannot. Default: the table's own name.
+   */
+  nameForOthers?(database: ReadDatabase, table: TableSchema): Promise<string | null>
   /** Reads the schema of a table. Resolves with null if the table does not exist. */
   describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
   /**

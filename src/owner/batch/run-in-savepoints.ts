@@ -21,11 +21,14 @@ import {
   externalTimeoutCause,
 } from './attempt-state.ts'
 
-export async function runInSavepoints(
-  attempt: AttemptState,
-  segment: Segment,
-  { run }: RunHandler<unknown, Handles, Decision>,
-): Promise<void> {
+interface Steps<T> {
+  readonly run: (context: Parameters<RunHandler<unknown, Handles, Decision>['run']>[0]) => Promise<T> | T
+  /** Turns the result of `run` into the decision. Its time does not count against the handler. */
+  readonly finish?: (result: T) => Promise<Decision>
+}
+
+export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<void> {
+  const { run, finish } = steps
   const { commands, submitted, timeoutMs } = segment
   const { batch, results, limits, contention } = attempt
   const start = performance.now()
@@ -47,7 +50,7 @@ export async function runInSavepoints(
       const result = await withUserCodeTimeout(`run of command '${command.entry.command}'`, timeoutMs, ({ signal }) =>
         run({ databases, signal, ...submission }),
       )
-      const decision = validateDecision(command.entry.command, result)
+      const decision = validateDecision(command.entry.command, finish === undefined ? (result as Decision) : await finish(result))
       recordDecision(attempt, command, submission, decision)
       if (decision.accepted) await endScope(attempt, [command])
       else closeHandles()
@@ -70,9 +73,9 @@ export async function runInSavepoints(
       const mustWait = error === runLater || isRowLocked(batch.failure)
       await batch.rollbackToSavepoint()
       discardResult(attempt, command)
-      if (error === runAgain && !mustWait) await runInSavepoints(attempt, segmentOf(attempt, [command]), { run })
+      if (error === runAgain && !mustWait) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
       else if (violation === null) recordFailure(attempt, mustWait ? postpone(command, limits) : decideRetry(command, error, limits))
-      else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), { run })
+      else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
     }
     attempt.costs.charge([command])
   }

@@ -4,7 +4,6 @@
  * applied as a whole, its parts are returned to the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
-import type { ReadDatabase } from '../../databases/contract.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
 import type { Command } from '../command.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
@@ -28,7 +27,7 @@ import {
 } from '../batch/attempt-state.ts'
 import { runDirectly } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
-import { type BoundTable, BoundTables } from './declared-table-registry.ts'
+import { BoundTables } from './declared-table-registry.ts'
 import type { SpeculativeRun } from './speculative-handler-run.ts'
 import { TableSegment } from './speculative-executor.ts'
 
@@ -79,17 +78,21 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const hasSql = !isBatchedWithTables(first)
   const fallback = attempt.runsAlone.get(first.entry.command) ?? { reason: hasSql ? 'databases' : 'violation', table: null, detail: null }
   for (const command of commands) attempt.costs.recordFallback(command, fallback)
-  const committed = ({ databaseName }: BoundTable) => attempt.batch.committed?.(databaseName) as ReadDatabase
-  await runInSavepoints(attempt, segmentOf(attempt, commands), {
-    async run(context) {
-      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.needsPlainTimes(context)
-      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), committed, (tables) =>
+  const { batch, results, heartbeats } = attempt
+  const segment = segmentOf(attempt, commands)
+  const { timeoutMs } = segment
+  await runInSavepoints(attempt, segment, {
+    run: async (context) =>
+      runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
-      )
+      ),
+    finish(check) {
+      heartbeats.alive(timeoutMs)
+      return check({ batch, timeoutMs, isFirst: results.outcomes.size === 0 })
     },
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
-  if (attempt.batch.failure === null) await layout.verify()
+  if (batch.failure === null) await layout.verify()
 }
 
 /**

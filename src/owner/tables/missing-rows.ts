@@ -35,8 +35,6 @@ export interface Doubt {
   readonly missing: readonly Row[]
   /** True if an upsert has left a stored row unlocked, and a later call may have missed that row. */
   readonly isRowLost: boolean
-  /** True if the run has deleted a row, so that a row which it has met may be missing again. */
-  readonly hasDeleted: boolean
   readonly blindWrites: readonly BlindWrite[]
 }
 
@@ -45,6 +43,10 @@ export const asInsert = ({ shape, values, id }: Write): Write => ({
   values,
   id,
 })
+
+/** Decides whether the upsert of a row that is not locked is sent as a trial. */
+type IsTrial = (table: BoundTable, name: string, wasMissing: boolean) => boolean
+const ifMissing: IsTrial = (_table, _name, wasMissing) => wasMissing
 
 /** What one run knows about the rows of one table. */
 class KnownRows {
@@ -55,7 +57,8 @@ class KnownRows {
   readonly blindWrites: BlindWrite[] = []
   /** The ids from `nextId`. No other transaction is given these ids, so an update or a delete meets no foreign row. */
   reserved: Set<string> | null = null
-  hasDeletedLocked = false
+  /** The keys whose rows were locked before the run's first call on the table. */
+  lockedFirst: Set<string> | null = null
   createdAt = 0
   createdUncomparedAt = 0
 
@@ -67,18 +70,23 @@ class KnownRows {
 /** Tracks which rows one run of a handler has locked, and which rows it has found missing. */
 export class MissingRows {
   readonly #tables = new Map<BoundTable, KnownRows>()
-  readonly #mayTry: (table: BoundTable, name: string) => boolean
+  readonly #isTrial: IsTrial
   #sideEffectAt: number
 
-  /** `hasSql` is true if the handler can also write with SQL. `mayTry` tells whether the upsert of a key may be a trial. */
-  constructor(hasSql: boolean, mayTry: (table: BoundTable, name: string) => boolean = always) {
+  /** `hasSql` is true if the handler can also write with SQL. */
+  constructor(hasSql: boolean, isTrial: IsTrial = ifMissing) {
     this.#sideEffectAt = hasSql ? Number.POSITIVE_INFINITY : 0
-    this.#mayTry = mayTry
+    this.#isTrial = isTrial
   }
 
   /** Records the result of a read by key, which was started at `time`. */
   recordRead(table: BoundTable, key: Row, isMissing: boolean, time: number): void {
     if (table.isWritable && !table.isSerializable) this.#record(table, key, isMissing, time)
+  }
+
+  recordLockedFirst(table: BoundTable, key: Row): void {
+    const known = this.#record(table, key, false, 0)
+    known.lockedFirst = (known.lockedFirst ?? new Set()).add(nameOf(table, key))
   }
 
   /** Records the result of a `find`, which may have a row that another transaction has inserted since it was missing. */
@@ -131,16 +139,13 @@ export class MissingRows {
     const { shape, values, id } = write
     const { table, method } = shape
     const name = nameOf(table, values, id)
-    if (known.lockedAt.has(name)) {
-      known.hasDeletedLocked ||= method === 'delete'
-      return write
-    }
+    if (known.lockedAt.has(name)) return write
     const missingAt = known.missingAt.get(name)
     const mayBeCreatedAt = Math.max(this.#sideEffectAt, id === null ? known.createdAt : known.createdUncomparedAt)
     if (missingAt !== undefined && missingAt >= mayBeCreatedAt) return method === 'upsert' ? asInsert(write) : null
     if (table.isSerializable || (method !== 'upsert' && known.reserved?.has(name) === true)) return write
     // A shape of its own gives a trial a statement of its own, so that a refusal identifies it.
-    if (missingAt !== undefined && method === 'upsert' && this.#mayTry(table, name))
+    if (method === 'upsert' && this.#isTrial(table, name, missingAt !== undefined))
       return { shape: { ...asInsert(write).shape, isTrial: true }, values, id }
     const blind: BlindWrite = { shape, values, id, time, count: null }
     known.blindWrites.push(blind)
@@ -158,24 +163,22 @@ export class MissingRows {
   }
 }
 
-const always = (): boolean => true
-
-function doubtOf(table: BoundTable, { misses, blindWrites, hasDeletedLocked }: KnownRows): Doubt | null {
-  if (blindWrites.length === 0 || (misses.length === 0 && table.schema.upsertMayLock !== false)) return null
+function doubtOf(table: BoundTable, { misses, blindWrites: sent, lockedFirst }: KnownRows): Doubt | null {
+  if (sent.length === 0 || (misses.length === 0 && table.schema.upsertMayLock !== false)) return null
+  const blindWrites = sent.filter(({ values, id }) => lockedFirst?.has(nameOf(table, values, id)) !== true)
   const [met, missed] = [new LastUse(), new LastUse()]
+  const deletedAt = new Map<string, number>()
   for (const { id, time } of misses) missed.note(id, time)
-  for (const { shape, id, time, count } of blindWrites) {
+  for (const { shape, values, id, time, count } of blindWrites) {
     // An upsert that changes nothing counts no row, although it has met one.
     if (shape.createsRows || count !== 0) met.note(id, time)
     if (!shape.createsRows && (count ?? 0) === 0) missed.note(id, time)
+    else if (shape.method === 'delete') deletedAt.set(nameOf(table, values, id), time)
   }
-  const deletes = blindWrites.filter(({ shape, count }) => shape.method === 'delete' && count !== 0)
-  // A key stays locked after its row has been deleted.
-  const deletedAt = new Map(deletes.map(({ values, id, time, count }) => [count === null ? null : nameOf(table, values, id), time]))
+  // A key stays locked after the run has deleted its row.
   const missing = misses.flatMap(({ values, id, time }) =>
     met.of(id) >= time && time <= (deletedAt.get(nameOf(table, values, id)) ?? time) ? [values] : [],
   )
   const isRowLost = blindWrites.some(({ shape, id, time, count }) => leavesRowUnlocked(shape) && count !== 1 && missed.of(id) > time)
-  const hasDeleted = hasDeletedLocked || deletes.length > 0
-  return missing.length > 0 || isRowLost ? { table, missing, isRowLost, hasDeleted, blindWrites } : null
+  return missing.length > 0 || isRowLost ? { table, missing, isRowLost, blindWrites } : null
 }

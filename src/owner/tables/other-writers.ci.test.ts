@@ -3,7 +3,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import type { InternalSelectOptions } from '../../databases/contract.ts'
+import type { Database, InternalSelectOptions } from '../../databases/contract.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
 import { accept, table } from '../../index.ts'
@@ -18,7 +18,7 @@ const triggers = {
   mariadb: `create trigger open_account after update on signup for each row insert into opened (id, n) select concat(new.id, '+'), 100 from dual where new.tag = 'own'`,
 }
 
-async function start(engine: 'postgres' | 'mariadb') {
+async function start(engine: 'postgres' | 'mariadb', handlerTimeoutMs = 10_000) {
   const names = ['plain', 'signup', 'opened', 'fixed', 'child', 'price', 'second']
   const { handle, runExternal } = await openDatabase(
     engine,
@@ -29,6 +29,7 @@ async function start(engine: 'postgres' | 'mariadb') {
   )
   const shop = await startSteps(
     Object.fromEntries(names.map((name) => [name, table<Row>(handle, name, { readOnly: name === 'price' }).key('id')])),
+    { handlerTimeoutMs },
   )
   const waiters =
     engine === 'postgres'
@@ -153,10 +154,11 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
 
     it("does not take another program's row for the one that its own SQL creates unless it exists", async () => {
       const shop = await start(engine)
-      const writes: Record<string, (plain: Parameters<Step>[0], id: string, n: number) => unknown> = {
+      const writes: Record<string, (plain: Parameters<Step>[0], id: string, n: number, database: Database) => unknown> = {
         update: (plain, id, n) => plain.update(id, { n }),
         upsert: (plain, id, n) => plain.upsert({ id, n }),
         renew: (plain, id, n) => plain.delete(id) ?? plain.insert({ id, n }),
+        prune: (plain, id, n, { sql }) => plain.update(id, { n }) ?? sql`delete from plain where id = ${id} and n = 1`,
         throw: (plain, id, n) => plain.update(id, { n }) ?? expect(n).toBe(101),
       }
       // The other program inserts in the first run, or after a run in which the row was the handler's own.
@@ -166,7 +168,7 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
           const row = await plain.get(id)
           if (runs++ === insertsAt) await shop.runExternal(`insert into plain (id, n) values ('${id}', 100)`)
           await database.upsertMany('plain', ['id'], [{ id, tag: 'seen' }])
-          await writes[id.replace('2', '')]?.(plain, id, (row?.n ?? 0) + 1)
+          await writes[id.replace('2', '')]?.(plain, id, (row?.n ?? 0) + 1, database)
         }
         expect([await shop.alone(raise), await shop.valuesOf('plain', id)], id).toEqual([[null], [101]])
       }
@@ -370,6 +372,31 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(take)).toEqual([100])
   })
 
+  it('checks a missing row in the schema that the handler has chosen', async () => {
+    const shop = await start('postgres')
+    await shop.runExternal('create schema tenant; create table tenant.plain (like plain including all)')
+    let runs = 0
+    const raise: Step = async ({ plain }, { databases: { database } }) => {
+      await database.sql`set local search_path = tenant`
+      const row = await plain.get('a')
+      if (runs++ === 0) await shop.runExternal("insert into tenant.plain (id, n) values ('a', 100)")
+      plain.update('a', { n: (row?.n ?? 0) + 1 })
+    }
+    expect([await shop.alone(raise), await shop.valuesOf('tenant.plain', 'a')]).toEqual([[null], [101]])
+  })
+
+  it('is postponed if the check of a missing row waits for an ALTER TABLE that waits for the batch', async () => {
+    const shop = await start('postgres', 2_000)
+    let altered: unknown
+    const create: Step = async ({ plain }, { databases: { database } }) => {
+      if ((await plain.get('b')) === null) await database.sql`insert into plain (id) values ('b')`
+      altered ??= shop.runExternal('alter table plain add column other integer')
+      await database.sql`select pg_sleep(0.05)`
+      plain.add('b', { n: 1 })
+    }
+    expect([await shop.alone(create), await shop.valuesOf('plain', 'b')]).toEqual([[null], [1]])
+  })
+
   it('upserts a key after a column was dropped, and into a table whose publication forbids updates', async () => {
     const shop = await start('postgres')
     await shop.runExternal('create publication positive for table child where (n > 0)')
@@ -427,8 +454,14 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
 
   it('refuses to change a row that was missing, if policies hide whose it is', async () => {
     const { handle, runExternal } = await openDatabase('postgres', `create table note (id text primary key, ${columns})`, 'shop', asOwnRole)
-    await runExternal('alter table note enable row level security, force row level security; create policy open on note using (true)')
+    await runExternal(
+      "alter table note enable row level security, force row level security; create policy open on note using (current_setting('app.open')::boolean)",
+    )
     const shop = await startSteps({ note: table<Row>(handle, 'note').key('id') })
+    const opened =
+      (step: Step): Step =>
+      async (tables, context) =>
+        (await context.databases.database.sql`set local app.open = true`) && step(tables, context)
     const create =
       (id: string, readsAgain: boolean): Step =>
       async ({ note }, { databases: { database } }) => {
@@ -439,9 +472,10 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       }
     const whilePending: Step = async ({ note }) => accept((await Promise.all([note.get('c'), note.upsert({ id: 'c', n: 1 })]))[0])
     const renew: Step = async ({ note }) => (await note.get('d')) ?? note.delete('d') ?? note.insert({ id: 'd' })
-    expect(await shop.alone(create('a', false), create('b', true), whilePending, renew)).toEqual([
+    const nextToMissing: Step = async ({ note }) => (await note.get('x'.repeat(900))) ?? note.add('d', { n: 1 })
+    expect(await shop.alone(...[create('a', false), create('b', true), whilePending, renew, nextToMissing].map(opened))).toEqual([
       expect.stringMatching(/'note'.*Await get\(\) again/),
-      ...[null, null, null],
+      ...[null, null, null, null],
     ])
   })
 })

@@ -36,15 +36,10 @@ export interface WriteShape {
   readonly isTrial: boolean
 }
 
-export interface TableKey {
-  readonly table: BoundTable
-  readonly key: Row
-}
-
 export const keyOf = ({ key }: BoundTable, row: Row): Row => Object.fromEntries(key.map((column) => [column, row[column] ?? null]))
 
 /** The trials, by the list of rows that was sent. */
-export const sentTrials = new WeakMap<object, TableKey>()
+export const sentTrials = new WeakMap<object, { readonly table: BoundTable; readonly row: Row }>()
 
 export interface Write {
   readonly shape: WriteShape
@@ -193,7 +188,7 @@ export function sendWrites(shape: WriteShape, given: readonly Row[], isBuffered 
   const { table, method, createsRows, isTrial } = shape
   if (!createsRows) return send(shape, given, none, isBuffered)
   return table.insertTimes.write(table.schema, given, (rows, filled) => {
-    if (isTrial && method === 'insert') sentTrials.set(rows, { table, key: given[0] as Row })
+    if (isTrial && method === 'insert') sentTrials.set(rows, { table, row: given[0] as Row })
     return send(shape, rows, filled, isBuffered)
   })
 }

@@ -10,10 +10,9 @@ import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Binding, BoundTable } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { runAgain } from '../failures/retry-policy.ts'
-import type { Reruns } from './doubts.ts'
+import type { CheckContext, Reruns } from './doubts.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
-import { lockRows, needsLock, type ReadTable, select, sendWrites, type TableKey, type Write } from './row-writes.ts'
+import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write } from './row-writes.ts'
 
 /** Converts an id to the type that the database returns: a number if it is a safe integer, and otherwise a bigint. */
 export const idValue = (id: bigint): SqlValue => (id <= Number.MAX_SAFE_INTEGER ? Number(id) : id)
@@ -47,28 +46,29 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
 
 /**
  * Calls a handler and sends each of its writes immediately. The batch records a failed write, so the handler never sees
- * that error. For `hasSql`, see `missing-rows.ts`. For `reruns` and `committed`, see `doubts.ts`.
+ * that error. `hasSql` is true if the handler can also write with SQL.
+ *
+ * Resolves with a function that checks the run, and then returns what the handler has returned, or throws what it threw.
  */
 export async function runDirectly<T>(
   bindings: readonly Binding[],
   hasSql: boolean,
   reruns: Reruns,
-  committed: (table: BoundTable) => ReadDatabase,
   handler: (tables: object) => Promise<T> | T,
-): Promise<T> {
-  const missingRows = new MissingRows(hasSql, reruns.mayTry)
-  const access = new DirectAccess(missingRows)
-  const call = () => handler(tablesOf(bindings, access))
-  const readKey = ({ table: { id }, key }: TableKey) => bindings.flatMap(({ table }) => (table.id === id ? [access.get(table, key)] : []))
-  access.start(reruns.keys.size === 0 ? call : () => Promise.all([...reruns.keys.values()].flatMap(readKey)).then(call))
+): Promise<(context: CheckContext) => Promise<T>> {
+  const missingRows = new MissingRows(hasSql, reruns.isTrial)
+  const access = new DirectAccess(missingRows, reruns)
+  access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
   // Only a run with doubts waits for the counts of its writes.
-  if (missingRows.doubts().length > 0 && (await access.haveWritesSucceeded()))
-    await reruns.settle(missingRows.doubts(), committed).catch((error: unknown) => {
-      if (!hasFailed || error === runAgain) throw error
-    })
-  if (hasFailed) throw result
-  return result as T
+  if (missingRows.doubts().length > 0) await Promise.all(access.statements)
+  const doubts = missingRows.doubts()
+  return async (context) => {
+    // A run with a failed statement is rolled back anyway.
+    if (doubts.length > 0 && context.batch.failure === null) await reruns.settle(doubts, context)
+    if (hasFailed) throw result
+    return result as T
+  }
 }
 
 async function sendAndCount(write: Write | BlindWrite): Promise<void> {
@@ -82,11 +82,15 @@ async function sendAndCount(write: Write | BlindWrite): Promise<void> {
 
 class DirectAccess extends TableAccess {
   readonly end = deferred<{ readonly result: unknown; readonly hasFailed: boolean }>()
-  readonly #writes: Promise<boolean>[] = []
+  /** The statements that the handler does not await. They never reject, because the batch records their failures. */
+  readonly statements: Promise<void>[] = []
+  readonly #reruns: Reruns
+  readonly #usedTables = new Set<BoundTable>()
   #pendingReads = 0
 
-  async haveWritesSucceeded(): Promise<boolean> {
-    return !(await Promise.all(this.#writes)).includes(false)
+  constructor(missingRows: MissingRows, reruns: Reruns) {
+    super(missingRows)
+    this.#reruns = reruns
   }
 
   get hasPendingReads(): boolean {
@@ -110,18 +114,23 @@ class DirectAccess extends TableAccess {
 
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
+    this.#lockFirst(shape.table)
     if (needsLock(write) && !this.missingRows.isLocked(write)) lockRows(shape.table, [values]).catch(() => undefined)
-    // The batch records a failed statement.
-    this.#writes.push(
-      sendAndCount(write).then(
-        () => true,
-        () => false,
-      ),
-    )
+    this.statements.push(sendAndCount(write).catch(() => undefined))
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {
     this.end.resolve({ result, hasFailed })
+  }
+
+  /** Waits for the handler's first call on a table, because the handler may first have to choose a tenant or a role. */
+  #lockFirst(table: BoundTable): void {
+    if (this.#usedTables.has(table)) return
+    this.#usedTables.add(table)
+    for (const key of this.#reruns.keysToLock(table)) {
+      const record = (rows: Row[]) => (rows.length > 0 ? this.missingRows.recordLockedFirst(table, key) : undefined)
+      this.statements.push(select(table, [key]).then(record, () => undefined))
+    }
   }
 
   /**
@@ -131,6 +140,7 @@ class DirectAccess extends TableAccess {
   #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
+      this.#lockFirst(call.table)
       const { writeCount } = this
       this.#pendingReads += 1
       read().then(

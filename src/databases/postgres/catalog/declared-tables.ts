@@ -73,7 +73,7 @@ const describeQuery = (
   'cascades', exists (select from pg_constraint where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
   'deferred', (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
     where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')),
-  'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid),
+  'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
   'sideEffects', case
@@ -159,6 +159,18 @@ export const tableCatalog: TableCatalog = {
       hasTransactionClock: true,
       sequences: new Map(columns.flatMap((column) => (column.sequence === null ? [] : [[column.name, column.sequence]]))),
     }
+  },
+
+  // The handler may have changed the search path, or locked the whole table.
+  async nameForOthers(database, { name, identity, hidesRows }) {
+    if (hidesRows === true) return null
+    const [row] = await runQuery(
+      database,
+      `select t.oid = ${identity}::oid as is_declared, nspname || '.' || relname as name from pg_class t join pg_namespace n on n.oid = relnamespace
+      where t.oid = ${oidOf(name)} and (t.oid = ${identity}::oid or not relrowsecurity and relpersistence <> 't')
+        and not exists (select from pg_locks where relation = t.oid and pid = pg_backend_pid() and mode = 'AccessExclusiveLock')`,
+    )
+    return row === undefined ? null : row['is_declared'] === true ? name : String(row['name'])
   },
 
   // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on
