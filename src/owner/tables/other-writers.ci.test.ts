@@ -394,7 +394,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       await database.sql`select pg_sleep(0.05)`
       plain.add('b', { n: 1 })
     }
-    expect([await shop.alone(create), await shop.valuesOf('plain', 'b')]).toEqual([[null], [1]])
+    expect([await shop.alone(create), await altered, await shop.valuesOf('plain', 'b')]).toEqual([[null], [], [1]])
   })
 
   it('upserts a key after a column was dropped, and into a table whose publication forbids updates', async () => {
