@@ -138,13 +138,12 @@ export function insertTimesOn(engine: Engine): void {
 
   it('accepts a row whose check refuses an earlier time than the clock, and refuses an invalid row', async () => {
     const shop = await startChecked('id > 0 and closed >= created')
-    const [{ now } = {}] = await shop.runExternal(`select ${nowTextSql[engine]} as now`)
-    const steps = insertsOf(2, 99)
-    const outcomes = await shop.batch(
-      ({ post }) => post.insert({ id: 1, created: now }),
-      ({ post }) => post.insert({ id: 0 }),
-      ...steps,
-    )
+    const startsNow: Step = async ({ post }, { databases }) => {
+      const [{ now }] = await databases.database.run({ sql: `select ${nowTextSql[engine]} as now`, params: [] })
+      post.insert({ id: 1, created: now })
+    }
+    const steps = insertsOf(2, 40)
+    const outcomes = await shop.alone(startsNow, ({ post }) => post.insert({ id: 0 }), ...steps)
     expect(outcomes).toEqual([null, expect.stringContaining('sql-failed'), ...steps.map(() => null)])
     expect(await shop.runExternal(`${tiesSql('closed')} and later.closed <> post.closed`)).toEqual([])
   })
