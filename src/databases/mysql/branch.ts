@@ -31,8 +31,8 @@ import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { databaseOf, type MethodCall } from '../sql/database-method-calls.ts'
 import { scopedClient, mysqlMethods } from '../../connections/transaction-scoped-client.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
-import { autoIncrementOf, idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
-import { checksMarks, IdMarks, type IdMarksHost } from './system-tables/id-marks.ts'
+import { idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
+import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHost } from './system-tables/id-marks.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import type { Result } from '../../connections/mysql/results.ts'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
@@ -136,10 +136,19 @@ export class MysqlBranch implements Branch {
 
   /** Runs one call of a database method in this branch. */
   runCall(call: MethodCall): Promise<readonly Row[] | number> {
-    if (call.method === 'sql' || call.isBuffered !== true || !this.#host.multiStatements)
-      return this.#enqueue((options) => this.#run(options, (limited) => this.#send(call, limited)))
+    const ids = generatedIdsOf(call, this.#connection.state.sqlMode)
+    if (
+      call.method === 'sql' ||
+      call.isBuffered !== true ||
+      !this.#host.multiStatements ||
+      (ids !== undefined && this.#idMarks.mayExist(ids))
+    )
+      return this.#enqueue((options) => this.#run(options, (limited) => this.#send(call, ids, limited)))
     const pipeline = this.#pipeline ?? new WritePipeline(this.#methods, this.#connection)
-    const running = this.#enqueue((options) => this.#run(options, (limited) => pipeline.runNext(limited)))
+    const running = this.#enqueue((options) => {
+      if (ids !== undefined) this.#idMarks.assumeMissing(ids)
+      return this.#run(options, (limited) => pipeline.runNext(limited))
+    })
     if (this.#state === 'open') pipeline.calls.push(call)
     this.#pipeline = pipeline
     return running
@@ -372,8 +381,7 @@ export class MysqlBranch implements Branch {
     })
   }
 
-  async #send(call: MethodCall, options: RunOptions): Promise<readonly Row[] | number> {
-    const run = (changed: MethodCall) => this.#methods.run(changed, this.#connection, options)
+  async #send(call: MethodCall, ids: GeneratedIds | undefined, options: RunOptions): Promise<readonly Row[] | number> {
     const runTexts = (texts: readonly string[]) => runAll(this.#connection, texts, this.#host.multiStatements, options)
     const request = idRequestOf(call)
     if (request !== undefined) {
@@ -381,10 +389,8 @@ export class MysqlBranch implements Branch {
       return [markRow(await this.#idMarks.reserve(request, runTexts))]
     }
     if (checksMarks(call)) return this.#idMarks.check(call, runTexts)
-    const ids = autoIncrementOf(call)
-    if (ids === undefined) return run(call)
-    const keepsZero = this.#connection.state.sqlMode.has('NO_AUTO_VALUE_ON_ZERO')
-    return run(await this.#idMarks.skipReserved(call as InsertCall, ids, keepsZero, runTexts))
+    const numbered = ids === undefined ? call : await this.#idMarks.skipReserved(call as InsertCall, ids, runTexts)
+    return this.#methods.run(numbered, this.#connection, options)
   }
 
   /** Runs the branch's calls one at a time, in order. The first failure is recorded as a vote to abort the transaction. */

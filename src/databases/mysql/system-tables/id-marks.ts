@@ -17,7 +17,7 @@ import { digestOf } from '../../../std/hash.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
 import type { MethodCall, SqlCall } from '../../sql/database-method-calls.ts'
-import { type IdColumn, type IdRequest, type InsertCall, markAfter, withIdsAfter } from '../../sql/id-reservation.ts'
+import { autoIncrementOf, type IdColumn, type IdRequest, type InsertCall, markAfter, withIdsAfter } from '../../sql/id-reservation.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { definitionQuery, quoted } from '../catalog/table-metadata.ts'
 import type { Quote } from '../methods/values.ts'
@@ -39,6 +39,18 @@ export const selectAndCheckMarks = (database: ReadDatabase, sql: string): Promis
   database.sql(Object.assign([sql], { raw: [sql], isCatalogQuery: true, checksMarks: true }))
 
 export const checksMarks = (call: MethodCall): call is SqlCall => call.method === 'sql' && 'checksMarks' in call.parts
+
+export interface GeneratedIds extends IdColumn {
+  isGenerated(id: unknown): boolean
+}
+
+/** Returns undefined unless the call is a write of `tables` that leaves an id to AUTO_INCREMENT. */
+export function generatedIdsOf(call: MethodCall, sqlMode: ReadonlySet<string>): GeneratedIds | undefined {
+  const ids = autoIncrementOf(call)
+  if (ids === undefined) return undefined
+  const isGenerated = (id: unknown): boolean => (id ?? null) === null || (Number(id) === 0 && !sqlMode.has('NO_AUTO_VALUE_ON_ZERO'))
+  return (call as InsertCall).rows.some((row) => isGenerated(row[ids.column])) ? { ...ids, isGenerated } : undefined
+}
 
 export class IdMarks {
   readonly #host: IdMarksHost
@@ -68,14 +80,19 @@ export class IdMarks {
     return mark
   }
 
+  mayExist(ids: IdColumn): boolean {
+    return this.#host.hasMark.get(this.#nameSql(ids)) !== false
+  }
+
+  assumeMissing(ids: IdColumn): void {
+    this.#assumedMissing.set(this.#nameSql(ids), ids.table.name)
+  }
+
   /** Returns the call with ids for its new rows, if AUTO_INCREMENT would give them reserved ids. */
-  async skipReserved(call: InsertCall, ids: IdColumn, keepsZero: boolean, run: RunInBranch): Promise<InsertCall> {
-    const isGenerated = (id: unknown): boolean => (id ?? null) === null || (!keepsZero && String(id) === '0')
-    if (!call.rows.some((row) => isGenerated(row[ids.column]))) return call
-    const name = this.#nameSql(ids)
-    const used = this.#host.hasMark.get(name) === false ? undefined : await this.#lock(name, ids, run)
-    if (used?.mark === undefined) this.#assumedMissing.set(name, ids.table.name)
-    else if (used.mark > used.highestId) return withIdsAfter(used.mark, call, ids.column, isGenerated)
+  async skipReserved(call: InsertCall, ids: GeneratedIds, run: RunInBranch): Promise<InsertCall> {
+    const used = this.mayExist(ids) ? await this.#lock(this.#nameSql(ids), ids, run) : undefined
+    if (used?.mark === undefined) this.assumeMissing(ids)
+    else if (used.mark > used.highestId) return withIdsAfter(used.mark, call, ids.column, ids.isGenerated)
     return call
   }
 
