@@ -82,10 +82,12 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const segment = segmentOf(attempt, commands)
   const { timeoutMs } = segment
   await runInSavepoints(attempt, segment, {
-    run: async (context) =>
-      runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
+    async run(context) {
+      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.needsPlainTimes(context)
+      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
-      ),
+      )
+    },
     finish(check) {
       heartbeats.alive(timeoutMs)
       return check({ batch, timeoutMs, isFirst: results.outcomes.size === 0 })
