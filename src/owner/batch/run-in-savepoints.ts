@@ -3,6 +3,7 @@ import type { Decision, Handles, RunHandler, Submitted } from '../../app/command
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { unwrapOrmError, violationOf } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import type { Command } from '../command.ts'
 import { CommandsFailed } from './commands-failed.ts'
 import { validateDecision } from './validate-handler-result.ts'
 import { type ClosableHandles, createClosableHandles } from './closable-database-handles.ts'
@@ -24,7 +25,7 @@ import {
 interface Steps<T> {
   readonly run: (context: Parameters<RunHandler<unknown, Handles, Decision>['run']>[0]) => Promise<T> | T
   /** Turns the result of `run` into the decision. Its time does not count against the handler. */
-  readonly finish?: (result: T) => Promise<Decision>
+  readonly finish?: (result: T, command: Command) => Promise<Decision>
 }
 
 export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<void> {
@@ -50,7 +51,7 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       const result = await withUserCodeTimeout(`run of command '${command.entry.command}'`, timeoutMs, ({ signal }) =>
         run({ databases, signal, ...submission }),
       )
-      const decision = validateDecision(command.entry.command, finish === undefined ? (result as Decision) : await finish(result))
+      const decision = validateDecision(command.entry.command, finish === undefined ? (result as Decision) : await finish(result, command))
       recordDecision(attempt, command, submission, decision)
       if (decision.accepted) await endScope(attempt, [command])
       else closeHandles()

@@ -88,9 +88,9 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
         handler({ ...context, tables }),
       )
     },
-    finish(check) {
+    finish(check, { entry: { acceptedAt } }) {
       heartbeats.alive(timeoutMs)
-      return check({ batch, timeoutMs, isFirst: results.outcomes.size === 0 })
+      return check({ batch, timeoutMs, acceptedAt, isFirst: results.outcomes.size === 0 })
     },
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.

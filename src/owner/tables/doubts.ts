@@ -20,20 +20,27 @@ import { keyOf, select, sentTrials } from './row-writes.ts'
 import { entryOf } from './write-buffer.ts'
 
 const rerunsMax = 16
+/** If the other connection does not respond, a command is postponed until it has waited this many times its timeout. */
+const waitsMax = 4
 
-type Verdict = 'valid' | 'committed' | 'lost' | 'unchecked'
+const mayBeForeign = "changes a row that get() has not found, and that may be another program's"
+const getAgain = 'get() again after the row has been created.'
+const losesRow = 'upserts a row that it cannot lock, and then misses that row. Await get() before the upsert.'
 
 export interface CheckContext {
   readonly batch: Batch
   /** True if no other command has run in the batch. */
   readonly isFirst: boolean
   readonly timeoutMs: number
+  readonly acceptedAt: number
 }
 
 /** What the earlier runs of one command in this transaction have shown. */
 export class Reruns {
   /** By the id of a table, and the name of a key. */
   readonly #keysToLock = new Map<string, Map<string, Row>>()
+  /** The tables whose rows can be locked before the handler starts, because it needs no tenant or role to see them. */
+  readonly #lockedEarly = new Set<string>()
   /** These sets have the id of a table, followed by the name of a key. */
   readonly #unchecked = new Set<string>()
   readonly #refusedTrials = new Set<string>()
@@ -41,6 +48,10 @@ export class Reruns {
 
   get mustRunAlone(): boolean {
     return this.#count > 0
+  }
+
+  locksEarly({ id }: BoundTable): boolean {
+    return this.#lockedEarly.has(id)
   }
 
   keysToLock({ id }: BoundTable): Iterable<Row> {
@@ -64,9 +75,12 @@ export class Reruns {
   /** Throws if the run is invalid. */
   async settle(doubts: readonly Doubt[], context: CheckContext): Promise<void> {
     for (const doubt of doubts) {
-      const verdict = await verdictOn(doubt, context)
+      const { table, missing, isRowLost, blindWrites } = doubt
+      const { catalog, schema } = table
+      const name = catalog.nameForOthers === undefined ? schema.name : await catalog.nameForOthers(table.database, schema)
+      const verdict = isRowLost ? 'lost' : name === null ? 'unchecked' : await verdictOn(doubt, name, context)
       if (verdict === 'valid') continue
-      const { table, missing, blindWrites } = doubt
+      if (name === schema.name) this.#lockedEarly.add(table.id)
       const keys = entryOf(this.#keysToLock, table.id, () => new Map<string, Row>())
       const known = keys.size + this.#unchecked.size
       for (const row of [...missing, ...blindWrites.map(({ values }) => values)]) {
@@ -76,31 +90,24 @@ export class Reruns {
       const hasLearned = keys.size + this.#unchecked.size > known
       // The other connection still sees a row that an earlier command of the batch has deleted.
       if (verdict === 'committed' && !hasLearned && !context.isFirst) throw runLater
-      throw (hasLearned || verdict !== 'unchecked') && this.#count++ < rerunsMax ? runAgain : refusal(table, verdict)
+      if ((hasLearned || verdict !== 'unchecked') && this.#count++ < rerunsMax) throw runAgain
+      throw refusal(table, isRowLost ? losesRow : `${mayBeForeign}. Await ${getAgain}`)
     }
   }
 }
 
-async function verdictOn({ table, missing, isRowLost }: Doubt, { batch, timeoutMs }: CheckContext): Promise<Verdict> {
-  if (isRowLost) return 'lost'
-  const { catalog, schema, key } = table
-  const name = catalog.nameForOthers === undefined ? schema.name : await catalog.nameForOthers(table.database, schema)
-  const database = batch.committed?.(table.databaseName)
-  if (name === null || database === undefined) return 'unchecked'
-  const read = select({ database, schema: { name }, key, isWritable: false }, missing, 1).catch((error: unknown) => {
-    throw isOutage(error) ? runLater : error
-  })
+async function verdictOn({ table, missing }: Doubt, name: string, context: CheckContext): Promise<'valid' | 'committed'> {
+  const { batch, timeoutMs, acceptedAt } = context
+  const giveUp = (): never => {
+    if (Date.now() - acceptedAt < waitsMax * timeoutMs) throw runLater
+    throw refusal(table, `${mayBeForeign}. No second connection was available to check that. Allow more connections, or await ${getAgain}`)
+  }
+  const database = batch.committed?.(table.databaseName) ?? giveUp()
+  const read = select({ database, schema: { name }, key: table.key, isWritable: false }, missing, 1)
   // The read may be queued behind an ALTER TABLE that waits for this batch.
-  const rows = await withTimeout(read, timeoutMs, () => {
-    throw runLater
-  })
+  const rows = await withTimeout(read, timeoutMs, giveUp).catch((error: unknown) => (isOutage(error) ? giveUp() : Promise.reject(error)))
   return rows.length === 0 ? 'valid' : 'committed'
 }
 
-function refusal({ schema }: BoundTable, verdict: Verdict): HeadraceError {
-  const problem =
-    verdict === 'lost'
-      ? 'upserts a row that it cannot lock, and then misses that row. Await get() before the upsert.'
-      : "changes a row that get() has not found, and that may be another program's. Await get() again after the row has been created."
-  return new HeadraceError('handler-failed', `On the table '${schema.name}', the handler ${problem}`)
-}
+const refusal = ({ schema }: BoundTable, problem: string): HeadraceError =>
+  new HeadraceError('handler-failed', `On the table '${schema.name}', the handler ${problem}`)

@@ -100,7 +100,8 @@ export class MissingRows {
   /** Records an id from `nextId`, which a row may have all the same if it was inserted with an explicit id. */
   recordId(table: BoundTable, id: SqlValue, time: number): void {
     const known = this.#record(table, { [table.key[0] as string]: id }, true, time)
-    known.reserved = (known.reserved ?? new Set()).add(String(id))
+    // AUTO_INCREMENT may give the id to another program's row.
+    if (table.schema.autoIncrement === undefined) known.reserved = (known.reserved ?? new Set()).add(String(id))
   }
 
   #record(table: BoundTable, values: Row, isMissing: boolean, time: number): KnownRows {

@@ -1,4 +1,5 @@
 /** Tests commands that declare `tables` against another program, which commits at the worst moment. */
+import pg from 'pg'
 import { describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
@@ -6,6 +7,7 @@ import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/su
 import type { Database, InternalSelectOptions } from '../../databases/contract.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
+import { postgres } from '../../entries/postgres.ts'
 import { accept, table } from '../../index.ts'
 
 type Row = { id: string; n: number; tag: string }
@@ -174,7 +176,7 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       }
     })
 
-    it('changes a row that its own SQL has created, after an earlier command of the batch has deleted that key', async () => {
+    it('changes a row that its own SQL has created, after that SQL or an earlier command of the batch has deleted the key', async () => {
       const shop = await start(engine)
       await shop.runExternal("insert into plain (id) values ('a')")
       const create: Step = async ({ plain }, { databases: { database } }) => {
@@ -182,6 +184,8 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
         plain.add('a', { n: 1 })
       }
       expect([await shop.alone(({ plain }) => plain.delete('a'), create), await shop.valuesOf('plain', 'a')]).toEqual([[null, null], [6]])
+      const recreate: Step = async (tables, context) => (await context.databases.database.sql`delete from plain`) && create(tables, context)
+      expect([await shop.alone(recreate), await shop.valuesOf('plain', 'a')]).toEqual([[null], [6]])
     })
 
     it('overwrites no row if another program takes the first free key several times', async () => {
@@ -315,6 +319,21 @@ it.skipIf(noMariadb !== null)(`a locking read on MariaDB does not miss a replace
   expect(result).toMatchObject([{ n: 5 }])
 })
 
+it.skipIf(noMariadb !== null)(
+  `a command does not overwrite a row that AUTO_INCREMENT gave its reserved id${skipSuffix(noMariadb)}`,
+  async () => {
+    const { handle, runExternal } = await openDatabase('mariadb', 'create table line (id integer auto_increment primary key, n integer)')
+    const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
+    const create: Step = async ({ line }, { databases: { database } }) => {
+      const id = await line.nextId()
+      if (id === 1) await runExternal('insert into line (n) values (100)')
+      await database.sql`insert ignore into line (id) values (${id})`
+      line.update(id, { n: 1 })
+    }
+    expect([await shop.alone(create), await runExternal('select n from line order by id')]).toEqual([[null], [{ n: 100 }, { n: 1 }]])
+  },
+)
+
 const noPostgres = serverMissing('postgres')
 
 describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, { timeout: 60_000 }, () => {
@@ -395,6 +414,19 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       plain.add('b', { n: 1 })
     }
     expect([await shop.alone(create), await altered, await shop.valuesOf('plain', 'b')]).toEqual([[null], [], [1]])
+  })
+
+  it("refuses to change a row that was missing, if the user's pool has no connection for the check", async () => {
+    let url = ''
+    await openDatabase('postgres', `create table plain (id text primary key, ${columns})`, 'shop', async (given) => (url = given))
+    const pool = new pg.Pool({ connectionString: url, max: 2 })
+    afterTest(() => pool.end())
+    const shop = await startSteps({ plain: table<Row>(postgres('shop', { pool }), 'plain').key('id') }, { handlerTimeoutMs: 500 })
+    const create: Step = async ({ plain }, { databases: { database } }) => {
+      if ((await plain.get('a')) === null) await database.sql`insert into plain (id) values ('a')`
+      plain.add('a', { n: 1 })
+    }
+    expect(await shop.alone(create)).toEqual([expect.stringContaining('No second connection')])
   })
 
   it('upserts a key after a column was dropped, and into a table whose publication forbids updates', async () => {

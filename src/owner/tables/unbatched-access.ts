@@ -58,6 +58,7 @@ export async function runDirectly<T>(
 ): Promise<(context: CheckContext) => Promise<T>> {
   const missingRows = new MissingRows(hasSql, reruns.isTrial)
   const access = new DirectAccess(missingRows, reruns)
+  for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
   // Only a run with doubts waits for the counts of its writes.
@@ -114,7 +115,7 @@ class DirectAccess extends TableAccess {
 
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
-    this.#lockFirst(shape.table)
+    this.lockFirst(shape.table)
     if (needsLock(write) && !this.missingRows.isLocked(write)) lockRows(shape.table, [values]).catch(() => undefined)
     this.statements.push(sendAndCount(write).catch(() => undefined))
   }
@@ -123,8 +124,8 @@ class DirectAccess extends TableAccess {
     this.end.resolve({ result, hasFailed })
   }
 
-  /** Waits for the handler's first call on a table, because the handler may first have to choose a tenant or a role. */
-  #lockFirst(table: BoundTable): void {
+  /** Locks the rows that earlier runs have put in doubt. Called at the handler's first call on the table, at the latest. */
+  lockFirst(table: BoundTable): void {
     if (this.#usedTables.has(table)) return
     this.#usedTables.add(table)
     for (const key of this.#reruns.keysToLock(table)) {
@@ -140,7 +141,7 @@ class DirectAccess extends TableAccess {
   #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
-      this.#lockFirst(call.table)
+      this.lockFirst(call.table)
       const { writeCount } = this
       this.#pendingReads += 1
       read().then(

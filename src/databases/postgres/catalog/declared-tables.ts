@@ -168,7 +168,7 @@ export const tableCatalog: TableCatalog = {
       database,
       `select t.oid = ${identity}::oid as is_declared, nspname || '.' || relname as name from pg_class t join pg_namespace n on n.oid = relnamespace
       where t.oid = ${oidOf(name)} and (t.oid = ${identity}::oid or not relrowsecurity and relpersistence <> 't')
-        and not exists (select from pg_locks where relation = t.oid and pid = pg_backend_pid() and mode = 'AccessExclusiveLock')`,
+        and not exists (select from pg_locks where relation = any(${familyOf('t.oid')}) and pid = pg_backend_pid() and mode = 'AccessExclusiveLock')`,
     )
     return row === undefined ? null : row['is_declared'] === true ? name : String(row['name'])
   },
