@@ -250,7 +250,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
     // These two queries take both connections, so the first runs of `sharing` and `shared` are lost.
     const takeBoth = () => ask(({ accounts }) => accounts.get(1).then(() => ask(({ accounts }) => accounts.get(1).then(() => sleep(25)))))
     let runs = 0
-    const sharing = sumAround(() => (++runs === 1 ? takeBoth() : Promise.all([ask(shared, 'keyed'), isShared.resolve()])))
+    const sharing = sumAround(() => (++runs === 1 ? takeBoth() : Promise.all([ask(shared, 'keyed'), Promise.resolve(isShared.resolve())])))
     expect([await ask(sharing), await loading, runs]).toEqual([1_000, 1_000, 2])
 
     const plain: Load = ({ bank }) => bank.sql`select 1`

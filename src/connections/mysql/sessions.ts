@@ -318,8 +318,7 @@ export class MysqlSessions implements ConnectionHost {
     }
     if (state.idleS === null || state.idleS < this.#idleS) {
       await run(sessionSettingsSql(this.#idleS, state.sqlMode))
-      await run('set session transaction isolation level read committed, read write')
-      state.readOnly = false
+      if (!state.readOnly) await run('set session transaction isolation level read committed')
       state.idleS = this.#idleS
     }
     // Read the server info even if the session is already configured. In a pool that the user passed in, an earlier participant
