@@ -292,6 +292,10 @@ export class PostgresBranch implements Branch {
     return this.#control([`set local lock_timeout = ${this.#lockTimeoutMs}`], true)
   }
 
+  get nameSettings(): string {
+    return this.#scope.nameSettings
+  }
+
   get wroteCheckedTable(): boolean {
     return this.#scope.wroteCheckedTable
   }

@@ -77,6 +77,10 @@ export class PostgresBatch implements DecidingBatch {
     return this.#failures.trackInternal(this.#dependencies.branch.waitForRows(ms))
   }
 
+  get nameSettings(): string {
+    return this.#dependencies.branch.nameSettings
+  }
+
   get wroteCheckedTable(): boolean {
     return this.#dependencies.branch.wroteCheckedTable
   }

@@ -102,6 +102,10 @@ export class TwoPhaseBatch implements Batch {
     await settleAll(this.#inner.waitForRows?.(ms) ?? Promise.resolve(), servers)
   }
 
+  get nameSettings(): string {
+    return (this.#global.nameSettings ?? '') + (this.#inner.nameSettings ?? '')
+  }
+
   get wroteCheckedTable(): boolean {
     return this.#global.wroteCheckedTable === true || this.#inner.wroteCheckedTable === true
   }

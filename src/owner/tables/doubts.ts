@@ -75,12 +75,12 @@ export class Reruns {
   /** Throws if the run is invalid. */
   async settle(doubts: readonly Doubt[], context: CheckContext): Promise<void> {
     for (const doubt of doubts) {
-      const { table, missing, isRowLost, blindWrites } = doubt
+      const { table, missing, isRowLost, isAmbiguous, blindWrites } = doubt
       const { catalog, schema } = table
       const name = catalog.nameForOthers === undefined ? schema.name : await catalog.nameForOthers(table.database, schema)
-      const verdict = isRowLost ? 'lost' : name === null ? 'unchecked' : await verdictOn(doubt, name, context)
+      const verdict = isRowLost ? 'lost' : name === null || isAmbiguous ? 'unchecked' : await verdictOn(doubt, name, context)
       if (verdict === 'valid') continue
-      if (name === schema.name) this.#lockedEarly.add(table.id)
+      if (name === schema.name && !isAmbiguous && schema.isLockable !== false) this.#lockedEarly.add(table.id)
       const keys = entryOf(this.#keysToLock, table.id, () => new Map<string, Row>())
       const known = keys.size + this.#unchecked.size
       for (const row of [...missing, ...blindWrites.map(({ values }) => values)]) {

@@ -35,6 +35,8 @@ export interface Doubt {
   readonly missing: readonly Row[]
   /** True if an upsert has left a stored row unlocked, and a later call may have missed that row. */
   readonly isRowLost: boolean
+  /** True if the table's name may have meant different tables during the run. */
+  readonly isAmbiguous: boolean
   readonly blindWrites: readonly BlindWrite[]
 }
 
@@ -55,10 +57,11 @@ class KnownRows {
   readonly missingAt = new Map<string, number>()
   readonly misses: Use[] = []
   readonly blindWrites: BlindWrite[] = []
-  /** The ids from `nextId`. No other transaction is given these ids, so an update or a delete meets no foreign row. */
+  /** The ids from `nextId` that the handler has not read. An update or a delete of such an id depends on no missing row. */
   reserved: Set<string> | null = null
   /** The keys whose rows were locked before the run's first call on the table. */
   lockedFirst: Set<string> | null = null
+  isAmbiguous = false
   createdAt = 0
   createdUncomparedAt = 0
 
@@ -81,7 +84,14 @@ export class MissingRows {
 
   /** Records the result of a read by key, which was started at `time`. */
   recordRead(table: BoundTable, key: Row, isMissing: boolean, time: number): void {
-    if (table.isWritable && !table.isSerializable) this.#record(table, key, isMissing, time)
+    if (table.isWritable && !table.isSerializable) this.#record(table, key, isMissing, time).reserved?.delete(nameOf(table, key))
+  }
+
+  /** Call this if the table's name may now mean another table, whose rows are not locked. */
+  recordOtherTable(table: BoundTable): void {
+    const known = entryOf(this.#tables, table, () => new KnownRows())
+    known.isAmbiguous = true
+    known.lockedAt.clear()
   }
 
   recordLockedFirst(table: BoundTable, key: Row): void {
@@ -164,9 +174,9 @@ export class MissingRows {
   }
 }
 
-function doubtOf(table: BoundTable, { misses, blindWrites: sent, lockedFirst }: KnownRows): Doubt | null {
+function doubtOf(table: BoundTable, { misses, blindWrites: sent, lockedFirst, isAmbiguous }: KnownRows): Doubt | null {
   if (sent.length === 0 || (misses.length === 0 && table.schema.upsertMayLock !== false)) return null
-  const blindWrites = sent.filter(({ values, id }) => lockedFirst?.has(nameOf(table, values, id)) !== true)
+  const blindWrites = sent.filter(({ values, id }) => isAmbiguous || lockedFirst?.has(nameOf(table, values, id)) !== true)
   const [met, missed] = [new LastUse(), new LastUse()]
   const deletedAt = new Map<string, number>()
   for (const { id, time } of misses) missed.note(id, time)
@@ -181,5 +191,5 @@ function doubtOf(table: BoundTable, { misses, blindWrites: sent, lockedFirst }: 
     met.of(id) >= time && time <= (deletedAt.get(nameOf(table, values, id)) ?? time) ? [values] : [],
   )
   const isRowLost = blindWrites.some(({ shape, id, time, count }) => leavesRowUnlocked(shape) && count !== 1 && missed.of(id) > time)
-  return missing.length > 0 || isRowLost ? { table, missing, isRowLost, blindWrites } : null
+  return missing.length > 0 || isRowLost ? { table, missing, isRowLost, isAmbiguous, blindWrites } : null
 }

@@ -402,6 +402,25 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       plain.update('a', { n: (row?.n ?? 0) + 1 })
     }
     expect([await shop.alone(raise), await shop.valuesOf('tenant.plain', 'a')]).toEqual([[null], [101]])
+    const restorePath: Step = async ({ plain }, { databases: { database } }) => {
+      await database.sql`set local search_path = tenant`
+      const row = await plain.get('b')
+      if (row === null) await shop.runExternal("insert into tenant.plain (id, n) values ('b', 100)")
+      plain.update('b', { n: (row?.n ?? 0) + 1 })
+      await database.sql`set local search_path = public`
+    }
+    expect([await shop.alone(restorePath), await shop.valuesOf('tenant.plain', 'b')]).toEqual([[null], [101]])
+  })
+
+  it("does not overwrite another program's row with a reserved id that it has read as missing", async () => {
+    const { handle, runExternal } = await openDatabase('postgres', 'create table line (id serial primary key, n integer)')
+    const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
+    const clear: Step = async ({ line }) => {
+      const id = await line.nextId()
+      if ((await line.get(id)) === null && id === 1) await runExternal('insert into line values (1, 100)')
+      line.update(id, { n: 0 })
+    }
+    expect([await shop.alone(clear), await runExternal('select n from line')]).toEqual([[null], [{ n: 100 }]])
   })
 
   it('is postponed if the check of a missing row waits for an ALTER TABLE that waits for the batch', async () => {

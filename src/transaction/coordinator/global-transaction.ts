@@ -128,6 +128,10 @@ export class OpenTransaction implements GlobalTransaction {
     return this.#branches.isBeginning
   }
 
+  get nameSettings(): string {
+    return this.#branches.all().reduce((all, { nameSettings = '' }) => all + nameSettings, '')
+  }
+
   get wroteCheckedTable(): boolean {
     return this.#branches.all().some((branch) => branch.wroteCheckedTable === true)
   }

@@ -70,6 +70,11 @@ export class CommandScope {
     return this.#unreported === 0 && (this.resolution === null || this.resolution.parserSettings === this.#usualParserSettings)
   }
 
+  /** See `Batch.nameSettings`. */
+  get nameSettings(): string {
+    return this.allowsCaching ? '' : `${this.#unreported} ${this.resolution?.parserSettings}`
+  }
+
   /** True if the scope wrote a table whose constraints may give another result for several commands than for each command. */
   get wroteCheckedTable(): boolean {
     const { checkedTables } = this.#context.triggers
