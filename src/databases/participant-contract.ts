@@ -98,8 +98,8 @@ export interface Branch {
   endScope?(waits: boolean): Promise<void>
   /** See `Batch.wroteCheckedTable` in `home/contract.ts`. */
   readonly wroteCheckedTable?: boolean
-  /** See `Batch.nameSettings` in `home/contract.ts`. */
-  readonly nameSettings?: string
+  /** See `Batch.searchPathsOf` in `home/contract.ts`. */
+  searchPathsOf?(table: string): string[]
   /** Sets a savepoint, so that the statements after it can be rolled back separately. Savepoints do not nest. */
   savepoint(): Promise<void>
   /** Rolls back to the savepoint. The savepoint remains, and can be used again. */

@@ -152,11 +152,8 @@ export interface TableCatalog {
    * Such a write is preceded by a locking read with the option `rowKey`.
    */
   missesReplacedRows?(table: TableSchema, key: readonly string[]): boolean
-  /**
-   * Returns the name under which another connection can read all committed rows of the table that this transaction uses,
-   * or null if it cannot. Default: the table's own name.
-   */
-  nameForOthers?(database: ReadDatabase, table: TableSchema): Promise<string | null>
+  /** Returns true if this transaction has locked the table, or a part of it, against the reads of other connections. */
+  blocksReaders?(database: ReadDatabase, table: TableSchema): Promise<boolean>
   /** Reads the schema of a table. Resolves with null if the table does not exist. */
   describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
   /**

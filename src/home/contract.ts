@@ -272,8 +272,11 @@ export interface Batch {
    * constraint. Such a constraint may accept the rows of several commands, although it would refuse one of them alone.
    */
   readonly wroteCheckedTable?: boolean
-  /** Changes if a table's name may start to mean another table, as when a handler sets the search path. */
-  readonly nameSettings?: string
+  /**
+   * Returns the search paths under which the finished calls of the current scope have used a table. An empty string
+   * stands for the usual path.
+   */
+  searchPathsOf?(database: string, table: string): string[]
   /** Sets a savepoint on all databases of the batch, so that later changes can be rolled back separately. */
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>

@@ -60,8 +60,8 @@ export interface GlobalTransaction extends AsyncDisposable {
   endScope?(waits: boolean): Promise<void>
   /** True if the current scope wrote a table whose constraints must be checked for each command separately. */
   readonly wroteCheckedTable?: boolean
-  /** Changes if a table's name may start to mean another table. */
-  readonly nameSettings?: string
+  /** Returns the search paths under which the current scope has used a table of this database. */
+  searchPathsOf?(database: string, table: string): string[]
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
   /** Releases the savepoint. If a statement has failed since the savepoint, throws that statement's error and leaves the savepoint open. */

@@ -292,8 +292,8 @@ export class PostgresBranch implements Branch {
     return this.#control([`set local lock_timeout = ${this.#lockTimeoutMs}`], true)
   }
 
-  get nameSettings(): string {
-    return this.#scope.nameSettings
+  searchPathsOf(table: string): string[] {
+    return this.#scope.searchPathsOf(table)
   }
 
   get wroteCheckedTable(): boolean {

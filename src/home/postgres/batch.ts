@@ -77,8 +77,8 @@ export class PostgresBatch implements DecidingBatch {
     return this.#failures.trackInternal(this.#dependencies.branch.waitForRows(ms))
   }
 
-  get nameSettings(): string {
-    return this.#dependencies.branch.nameSettings
+  searchPathsOf(_database: string, table: string): string[] {
+    return this.#dependencies.branch.searchPathsOf(table)
   }
 
   get wroteCheckedTable(): boolean {

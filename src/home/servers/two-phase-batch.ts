@@ -102,8 +102,8 @@ export class TwoPhaseBatch implements Batch {
     await settleAll(this.#inner.waitForRows?.(ms) ?? Promise.resolve(), servers)
   }
 
-  get nameSettings(): string {
-    return (this.#global.nameSettings ?? '') + (this.#inner.nameSettings ?? '')
+  searchPathsOf(database: string, table: string): string[] {
+    return (this.#servers.has(database) ? this.#global : this.#inner).searchPathsOf?.(database, table) ?? []
   }
 
   get wroteCheckedTable(): boolean {

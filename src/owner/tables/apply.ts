@@ -84,7 +84,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   await runInSavepoints(attempt, segment, {
     async run(context) {
       for (const times of layout.guardedTimes) times.isRerun = attempt.violations.needsPlainTimes(context)
-      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), batch, (tables) =>
+      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )
     },

@@ -75,12 +75,11 @@ export class Reruns {
   /** Throws if the run is invalid. */
   async settle(doubts: readonly Doubt[], context: CheckContext): Promise<void> {
     for (const doubt of doubts) {
-      const { table, missing, isRowLost, isAmbiguous, blindWrites } = doubt
-      const { catalog, schema } = table
-      const name = catalog.nameForOthers === undefined ? schema.name : await catalog.nameForOthers(table.database, schema)
-      const verdict = isRowLost ? 'lost' : name === null || isAmbiguous ? 'unchecked' : await verdictOn(doubt, name, context)
+      const { table, missing, isRowLost, blindWrites } = doubt
+      const isChecked = await canCheck(table, context.batch)
+      const verdict = isRowLost ? 'lost' : isChecked ? await verdictOn(doubt, context) : 'unchecked'
       if (verdict === 'valid') continue
-      if (name === schema.name && !isAmbiguous && schema.isLockable !== false) this.#lockedEarly.add(table.id)
+      if (isChecked && table.schema.isLockable !== false) this.#lockedEarly.add(table.id)
       const keys = entryOf(this.#keysToLock, table.id, () => new Map<string, Row>())
       const known = keys.size + this.#unchecked.size
       for (const row of [...missing, ...blindWrites.map(({ values }) => values)]) {
@@ -96,14 +95,29 @@ export class Reruns {
   }
 }
 
-async function verdictOn({ table, missing }: Doubt, name: string, context: CheckContext): Promise<'valid' | 'committed'> {
+const searchPathsOf = ({ databaseName, schema }: BoundTable, batch: Batch): string[] =>
+  schema.name.includes('.') ? [] : (batch.searchPathsOf?.(databaseName, schema.name) ?? [])
+
+/** What a run knows about a key is wrong if the table's name has meant several tables. */
+export function refuseSeveralPaths(table: BoundTable, batch: Batch): void {
+  if (searchPathsOf(table, batch).length < 2) return
+  throw refusal(table, 'reads a missing row and changes rows, under several search paths. Use one path, or name the schema in table().')
+}
+
+async function canCheck(table: BoundTable, batch: Batch): Promise<boolean> {
+  const { catalog, database, schema } = table
+  if (schema.hidesRows === true || searchPathsOf(table, batch).some((path) => path !== '')) return false
+  return (await catalog.blocksReaders?.(database, schema)) !== true
+}
+
+async function verdictOn({ table, missing }: Doubt, context: CheckContext): Promise<'valid' | 'committed'> {
   const { batch, timeoutMs, acceptedAt } = context
   const giveUp = (): never => {
     if (Date.now() - acceptedAt < waitsMax * timeoutMs) throw runLater
     throw refusal(table, `${mayBeForeign}. No second connection was available to check that. Allow more connections, or await ${getAgain}`)
   }
   const database = batch.committed?.(table.databaseName) ?? giveUp()
-  const read = select({ database, schema: { name }, key: table.key, isWritable: false }, missing, 1)
+  const read = select({ ...table, database, isWritable: false }, missing, 1)
   // The read may be queued behind an ALTER TABLE that waits for this batch.
   const rows = await withTimeout(read, timeoutMs, giveUp).catch((error: unknown) => (isOutage(error) ? giveUp() : Promise.reject(error)))
   return rows.length === 0 ? 'valid' : 'committed'

@@ -35,8 +35,6 @@ export interface Doubt {
   readonly missing: readonly Row[]
   /** True if an upsert has left a stored row unlocked, and a later call may have missed that row. */
   readonly isRowLost: boolean
-  /** True if the table's name may have meant different tables during the run. */
-  readonly isAmbiguous: boolean
   readonly blindWrites: readonly BlindWrite[]
 }
 
@@ -61,7 +59,8 @@ class KnownRows {
   reserved: Set<string> | null = null
   /** The keys whose rows were locked before the run's first call on the table. */
   lockedFirst: Set<string> | null = null
-  isAmbiguous = false
+  hasReadNull = false
+  hasChangedRows = false
   createdAt = 0
   createdUncomparedAt = 0
 
@@ -84,14 +83,10 @@ export class MissingRows {
 
   /** Records the result of a read by key, which was started at `time`. */
   recordRead(table: BoundTable, key: Row, isMissing: boolean, time: number): void {
-    if (table.isWritable && !table.isSerializable) this.#record(table, key, isMissing, time).reserved?.delete(nameOf(table, key))
-  }
-
-  /** Call this if the table's name may now mean another table, whose rows are not locked. */
-  recordOtherTable(table: BoundTable): void {
-    const known = entryOf(this.#tables, table, () => new KnownRows())
-    known.isAmbiguous = true
-    known.lockedAt.clear()
+    if (!table.isWritable || table.isSerializable) return
+    const known = this.#record(table, key, isMissing, time)
+    known.hasReadNull ||= isMissing
+    known.reserved?.delete(nameOf(table, key))
   }
 
   recordLockedFirst(table: BoundTable, key: Row): void {
@@ -109,9 +104,10 @@ export class MissingRows {
 
   /** Records an id from `nextId`, which a row may have all the same if it was inserted with an explicit id. */
   recordId(table: BoundTable, id: SqlValue, time: number): void {
+    const wasRead = this.#tables.get(table)?.missingAt.has(String(id)) === true
     const known = this.#record(table, { [table.key[0] as string]: id }, true, time)
     // AUTO_INCREMENT may give the id to another program's row.
-    if (table.schema.autoIncrement === undefined) known.reserved = (known.reserved ?? new Set()).add(String(id))
+    if (!wasRead && table.schema.autoIncrement === undefined) known.reserved = (known.reserved ?? new Set()).add(String(id))
   }
 
   #record(table: BoundTable, values: Row, isMissing: boolean, time: number): KnownRows {
@@ -137,6 +133,7 @@ export class MissingRows {
     const known = table.isSerializable ? this.#tables.get(table) : entryOf(this.#tables, table, () => new KnownRows())
     const sent = known === undefined || shape.method === 'insert' ? write : this.#forKnownRows(write, known, time)
     if (sent === null) return null
+    if (known !== undefined && sent.shape.method !== 'insert') known.hasChangedRows = true
     if (shape.sideEffectFallback !== null) this.#sideEffectAt = Math.max(this.#sideEffectAt, time + 1)
     if (known !== undefined && shape.createsRows && table.key.length > 0) {
       if (!leavesRowUnlocked(sent.shape)) known.lock(nameOf(table, values, id), time + 1)
@@ -163,6 +160,11 @@ export class MissingRows {
     return blind
   }
 
+  /** Returns the tables on which the run has both read a missing row, and sent a write to a stored row. */
+  tablesAtRisk(): BoundTable[] {
+    return [...this.#tables].flatMap(([table, { hasReadNull, hasChangedRows }]) => (hasReadNull && hasChangedRows ? [table] : []))
+  }
+
   /** Call this after the run. A write that has not been sent may or may not meet a row. */
   doubts(): Doubt[] {
     const doubts: Doubt[] = []
@@ -174,9 +176,9 @@ export class MissingRows {
   }
 }
 
-function doubtOf(table: BoundTable, { misses, blindWrites: sent, lockedFirst, isAmbiguous }: KnownRows): Doubt | null {
+function doubtOf(table: BoundTable, { misses, blindWrites: sent, lockedFirst }: KnownRows): Doubt | null {
   if (sent.length === 0 || (misses.length === 0 && table.schema.upsertMayLock !== false)) return null
-  const blindWrites = sent.filter(({ values, id }) => isAmbiguous || lockedFirst?.has(nameOf(table, values, id)) !== true)
+  const blindWrites = sent.filter(({ values, id }) => lockedFirst?.has(nameOf(table, values, id)) !== true)
   const [met, missed] = [new LastUse(), new LastUse()]
   const deletedAt = new Map<string, number>()
   for (const { id, time } of misses) missed.note(id, time)
@@ -191,5 +193,5 @@ function doubtOf(table: BoundTable, { misses, blindWrites: sent, lockedFirst, is
     met.of(id) >= time && time <= (deletedAt.get(nameOf(table, values, id)) ?? time) ? [values] : [],
   )
   const isRowLost = blindWrites.some(({ shape, id, time, count }) => leavesRowUnlocked(shape) && count !== 1 && missed.of(id) > time)
-  return missing.length > 0 || isRowLost ? { table, missing, isRowLost, isAmbiguous, blindWrites } : null
+  return missing.length > 0 || isRowLost ? { table, missing, isRowLost, blindWrites } : null
 }

@@ -391,7 +391,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(take)).toEqual([100])
   })
 
-  it('checks a missing row in the schema that the handler has chosen', async () => {
+  it("protects a missing row under the handler's own search path, and refuses two paths", async () => {
     const shop = await start('postgres')
     await shop.runExternal('create schema tenant; create table tenant.plain (like plain including all)')
     let runs = 0
@@ -410,6 +410,16 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       await database.sql`set local search_path = public`
     }
     expect([await shop.alone(restorePath), await shop.valuesOf('tenant.plain', 'b')]).toEqual([[null], [101]])
+    const move: Step = async ({ plain }, { databases: { database } }) => {
+      plain.delete('c')
+      await Promise.all([database.sql`set local search_path = tenant`, plain.get('c'), database.sql`reset search_path`])
+    }
+    const inOtherZone: Step = async ({ plain }, { databases: { database } }) => {
+      if ((await plain.get('d')) === null) await database.sql`insert into plain (id) values ('d')`
+      await database.sql`set local timezone = 'Europe/Berlin'`
+      plain.add('d', { n: 1 })
+    }
+    expect(await shop.alone(move, inOtherZone)).toEqual([expect.stringContaining('several search paths'), null])
   })
 
   it("does not overwrite another program's row with a reserved id that it has read as missing", async () => {

@@ -4,14 +4,13 @@
  */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, SqlValue, Row } from '../../databases/contract.ts'
-import type { Batch } from '../../home/contract.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Binding, BoundTable } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import type { CheckContext, Reruns } from './doubts.ts'
+import { type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
 import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write } from './row-writes.ts'
 
@@ -55,18 +54,19 @@ export async function runDirectly<T>(
   bindings: readonly Binding[],
   hasSql: boolean,
   reruns: Reruns,
-  batch: Batch,
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
   const missingRows = new MissingRows(hasSql, reruns.isTrial)
-  const access = new DirectAccess(missingRows, reruns, batch)
-  for (const { table } of bindings) if (reruns.locksEarly(table)) access.use(table)
+  const access = new DirectAccess(missingRows, reruns)
+  for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
-  // Only a run with doubts waits for the counts of its writes.
-  if (missingRows.doubts().length > 0) await Promise.all(access.statements)
+  const atRisk = missingRows.tablesAtRisk()
+  // Other runs need not wait for their writes.
+  if (atRisk.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
   const doubts = missingRows.doubts()
   return async (context) => {
+    for (const table of atRisk) refuseSeveralPaths(table, context.batch)
     // A run with a failed statement is rolled back anyway.
     if (doubts.length > 0 && context.batch.failure === null) await reruns.settle(doubts, context)
     if (hasFailed) throw result
@@ -88,14 +88,11 @@ class DirectAccess extends TableAccess {
   /** The statements that the handler does not await. They never reject, because the batch records their failures. */
   readonly statements: Promise<void>[] = []
   readonly #reruns: Reruns
-  readonly #batch: Batch
-  /** The batch's `nameSettings` at the last use of each table. */
-  readonly #usedTables = new Map<BoundTable, string>()
+  readonly #usedTables = new Set<BoundTable>()
   #pendingReads = 0
 
-  constructor(missingRows: MissingRows, reruns: Reruns, batch: Batch) {
+  constructor(missingRows: MissingRows, reruns: Reruns) {
     super(missingRows)
-    this.#batch = batch
     this.#reruns = reruns
   }
 
@@ -118,27 +115,21 @@ class DirectAccess extends TableAccess {
     })
   }
 
-  override write(requested: Write): void {
-    if (!this.isOver) this.use(requested.shape.table)
-    super.write(requested)
-  }
-
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
+    this.lockFirst(shape.table)
     if (needsLock(write) && !this.missingRows.isLocked(write)) lockRows(shape.table, [values]).catch(() => undefined)
     this.statements.push(sendAndCount(write).catch(() => undefined))
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {
-    for (const table of this.#usedTables.keys()) this.use(table)
     this.end.resolve({ result, hasFailed })
   }
 
-  /** Called before each call on a table. The first use locks the rows that earlier runs have put in doubt. */
-  use(table: BoundTable): void {
-    const [earlier, settings] = [this.#usedTables.get(table), this.#batch.nameSettings ?? '']
-    this.#usedTables.set(table, settings)
-    if (earlier !== undefined) return earlier === settings ? undefined : this.missingRows.recordOtherTable(table)
+  /** Locks the rows that earlier runs have put in doubt. Called at the handler's first call on the table, at the latest. */
+  lockFirst(table: BoundTable): void {
+    if (this.#usedTables.has(table)) return
+    this.#usedTables.add(table)
     for (const key of this.#reruns.keysToLock(table)) {
       const record = (rows: Row[]) => (rows.length > 0 ? this.missingRows.recordLockedFirst(table, key) : undefined)
       this.statements.push(select(table, [key]).then(record, () => undefined))
@@ -152,7 +143,7 @@ class DirectAccess extends TableAccess {
   #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
-      this.use(call.table)
+      this.lockFirst(call.table)
       const { writeCount } = this
       this.#pendingReads += 1
       read().then(

@@ -128,8 +128,8 @@ export class OpenTransaction implements GlobalTransaction {
     return this.#branches.isBeginning
   }
 
-  get nameSettings(): string {
-    return this.#branches.all().reduce((all, { nameSettings = '' }) => all + nameSettings, '')
+  searchPathsOf(database: string, table: string): string[] {
+    return this.#branches.all().flatMap((branch) => (branch.participant === database ? (branch.searchPathsOf?.(table) ?? []) : []))
   }
 
   get wroteCheckedTable(): boolean {

@@ -161,16 +161,9 @@ export const tableCatalog: TableCatalog = {
     }
   },
 
-  // The handler may have changed the search path, or locked the whole table.
-  async nameForOthers(database, { name, identity, hidesRows }) {
-    if (hidesRows === true) return null
-    const [row] = await runQuery(
-      database,
-      `select t.oid = ${identity}::oid as is_declared, nspname || '.' || relname as name from pg_class t join pg_namespace n on n.oid = relnamespace
-      where t.oid = ${oidOf(name)} and (t.oid = ${identity}::oid or not relrowsecurity and relpersistence <> 't')
-        and not exists (select from pg_locks where relation = any(${familyOf('t.oid')}) and pid = pg_backend_pid() and mode = 'AccessExclusiveLock')`,
-    )
-    return row === undefined ? null : row['is_declared'] === true ? name : String(row['name'])
+  async blocksReaders(database, { identity }) {
+    const isLocked = `relation = any(${familyOf(identity)}) and pid = pg_backend_pid() and mode = 'AccessExclusiveLock'`
+    return (await runQuery(database, `select 1 from pg_locks where ${isLocked}`)).length > 0
   },
 
   // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on

@@ -47,12 +47,16 @@ const restoreImmediate = cachedPart(`do $$ declare names text := (select string_
 begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end $$`)
 
 const none: readonly PipelineStatement[] = []
+const usualPath = { schemas: '' }
 
 export class CommandScope {
   /** The role and the search path after the scope's last statement that may have changed them. Otherwise null. */
   resolution: NameResolution | null = null
   readonly #context: ScopeContext
-  #usualParserSettings: string | null = null
+  #usual: NameResolution | null = null
+  /** The search path of the next statement. A setting statement replaces the object, and its result fills it in. */
+  #path = usualPath
+  readonly #pathsByTable = new Map<string, Set<{ readonly schemas: string }>>()
   /** The number of the scope's setting statements whose effect the server has not reported yet. */
   #unreported = 0
   #hasAskedForTriggers = false
@@ -67,12 +71,13 @@ export class CommandScope {
 
   /** False if a table's name or a literal timestamp may mean something else than in the connection's prepared statements. */
   get allowsCaching(): boolean {
-    return this.#unreported === 0 && (this.resolution === null || this.resolution.parserSettings === this.#usualParserSettings)
+    return this.#unreported === 0 && (this.resolution === null || this.resolution.parserSettings === this.#usual?.parserSettings)
   }
 
-  /** See `Batch.nameSettings`. */
-  get nameSettings(): string {
-    return this.allowsCaching ? '' : `${this.#unreported} ${this.resolution?.parserSettings}`
+  /** See `Batch.searchPathsOf`. */
+  searchPathsOf(table: string): string[] {
+    const paths = [...(this.#pathsByTable.get(table) ?? [])]
+    return [...new Set(paths.map(({ schemas }) => (schemas === this.#usual?.schemas ? '' : schemas)))]
   }
 
   /** True if the scope wrote a table whose constraints may give another result for several commands than for each command. */
@@ -95,19 +100,25 @@ export class CommandScope {
       this.#hasAskedForTriggers = true
       if (query !== null) before.push({ ...query, onResult: (result) => triggers.update(result) })
     }
-    if (call.method !== 'sql') return { before, after: none }
+    if (call.method !== 'sql') {
+      this.#pathsByTable.set(call.table, (this.#pathsByTable.get(call.table) ?? new Set()).add(this.#path))
+      return { before, after: none }
+    }
     const undoesSettings = this.#changesSettings && call.orm?.savepoint === 'rollback'
     if (!undoesSettings && !mayChangeSettings(call.parts)) return { before, after: none }
-    if (this.#usualParserSettings === null && !this.#changesSettings)
-      before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usualParserSettings = nameResolutionOf(result).parserSettings) })
+    if (this.#usual === null && !this.#changesSettings)
+      before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usual = nameResolutionOf(result)) })
     this.#changesSettings = true
     const unreported = isSettingStatement(call.parts) ? 1 : 0
     this.#unreported += unreported
     const scopeWrites = this.#writes
+    const path = { schemas: 'unknown' }
+    this.#path = path
     const onResult = (result: Result): void => {
       // Ignore a result that arrives after the next scope has begun.
       if (this.#writes !== scopeWrites || this.#hasEnded) return
       this.resolution = nameResolutionOf(result)
+      path.schemas = this.resolution.schemas
       this.#unreported -= unreported
     }
     return { before, after: [{ ...nameResolutionQuery, onResult }] }
@@ -138,6 +149,8 @@ export class CommandScope {
 
   #clear(): void {
     this.#writes = []
+    this.#path = usualPath
+    this.#pathsByTable.clear()
     this.#unreported = 0
     this.#changesSettings = false
     this.#hasEnded = false
