@@ -412,7 +412,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect([await shop.alone(restorePath), await shop.valuesOf('tenant.plain', 'b')]).toEqual([[null], [101]])
     const move: Step = async ({ plain }, { databases: { database } }) => {
       plain.delete('c')
-      await Promise.all([database.sql`set local search_path = tenant`, plain.get('c'), database.sql`reset search_path`])
+      await Promise.all([database.sql`set local search_path = tenant`, plain.get('c'), database.sql`set local search_path = public`])
     }
     const inOtherZone: Step = async ({ plain }, { databases: { database } }) => {
       if ((await plain.get('d')) === null) await database.sql`insert into plain (id) values ('d')`
