@@ -152,8 +152,8 @@ export interface TableCatalog {
    * Such a write is preceded by a locking read with the option `rowKey`.
    */
   missesReplacedRows?(table: TableSchema, key: readonly string[]): boolean
-  /** Returns true if this transaction has locked the table, or a part of it, against the reads of other connections. */
-  blocksReaders?(database: ReadDatabase, table: TableSchema): Promise<boolean>
+  /** Returns false if another connection would find another table under this name, or wait for this transaction's lock on it. */
+  isOpenToOthers?(database: ReadDatabase, table: TableSchema): Promise<boolean>
   /** Reads the schema of a table. Resolves with null if the table does not exist. */
   describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
   /**

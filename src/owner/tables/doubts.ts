@@ -107,7 +107,7 @@ export function refuseSeveralPaths(table: BoundTable, batch: Batch): void {
 async function canCheck(table: BoundTable, batch: Batch): Promise<boolean> {
   const { catalog, database, schema } = table
   if (schema.hidesRows === true || searchPathsOf(table, batch).some((path) => path !== '')) return false
-  return (await catalog.blocksReaders?.(database, schema)) !== true
+  return (await catalog.isOpenToOthers?.(database, schema)) !== false
 }
 
 async function verdictOn({ table, missing }: Doubt, context: CheckContext): Promise<'valid' | 'committed'> {

@@ -122,10 +122,6 @@ export class MissingRows {
     return known
   }
 
-  isLocked({ shape: { table }, values, id }: Write): boolean {
-    return this.#tables.get(table)?.lockedAt.has(nameOf(table, values, id)) === true
-  }
-
   /** Returns the write to send, or null if the write changes nothing. */
   protect(write: Write, time: number): Write | BlindWrite | null {
     const { shape, values, id } = write

@@ -410,6 +410,27 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       await database.sql`set local search_path = public`
     }
     expect([await shop.alone(restorePath), await shop.valuesOf('tenant.plain', 'b')]).toEqual([[null], [101]])
+    await shop.runExternal(`create function enter() returns trigger language plpgsql as 'begin set local search_path = tenant; return new; end';
+      create trigger enter after insert on child for each row execute function enter()`)
+    const byTrigger: Step = async ({ plain }, { databases: { database } }) => {
+      await database.sql`insert into child (id) values ('e')`
+      const row = await plain.get('e')
+      if (row === null) await shop.runExternal("insert into tenant.plain (id, n) values ('e', 100)")
+      plain.update('e', { n: (row?.n ?? 0) + 1 })
+    }
+    expect([await shop.alone(byTrigger), await shop.valuesOf('tenant.plain', 'e')]).toEqual([[null], [101]])
+    await shop.runExternal("insert into plain (id) values ('a')")
+    const addToTenant: Step = async ({ plain }, { databases: { database } }) => {
+      await plain.get('a')
+      await database.sql`set local search_path = tenant`
+      plain.add('a', { n: 1 })
+    }
+    await shop.whileWaiting(
+      "delete from tenant.plain where id = 'a'",
+      () => shop.alone(addToTenant),
+      "insert into tenant.plain values ('a', 5)",
+    )
+    expect(await shop.valuesOf('tenant.plain', 'a')).toEqual([6])
     const move: Step = async ({ plain }, { databases: { database } }) => {
       plain.delete('c')
       await Promise.all([database.sql`set local search_path = tenant`, plain.get('c'), database.sql`set local search_path = public`])

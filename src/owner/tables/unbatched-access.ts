@@ -118,7 +118,8 @@ class DirectAccess extends TableAccess {
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
     this.lockFirst(shape.table)
-    if (needsLock(write) && !this.missingRows.isLocked(write)) lockRows(shape.table, [values]).catch(() => undefined)
+    // An earlier lock on the key may belong to a table of another search path.
+    if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
     this.statements.push(sendAndCount(write).catch(() => undefined))
   }
 

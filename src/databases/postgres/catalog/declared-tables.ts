@@ -161,9 +161,11 @@ export const tableCatalog: TableCatalog = {
     }
   },
 
-  async blocksReaders(database, { identity }) {
+  // A trigger can change the search path, which no statement's text shows.
+  async isOpenToOthers(database, { name, identity }) {
     const isLocked = `relation = any(${familyOf(identity)}) and pid = pg_backend_pid() and mode = 'AccessExclusiveLock'`
-    return (await runQuery(database, `select 1 from pg_locks where ${isLocked}`)).length > 0
+    const query = `select 1 where ${oidOf(name)} = ${identity}::oid and not exists (select from pg_locks where ${isLocked})`
+    return (await runQuery(database, query)).length > 0
   },
 
   // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on
