@@ -167,12 +167,12 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   const decidedAt = performance.now()
   results.times.decideMs += decidedAt - startedAt
   if (mayDefer && batch.pipelineCalls !== undefined && attempt.remainingSegments.length === 0 && attempt.deferred === null) {
-    batch.pipelineCalls(() => Promise.all([segment.cache.flush(), layout.verify()]), true).catch(() => schemas.clear())
+    batch.pipelineCalls(() => Promise.all([segment.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
   // `verify` checks the table definitions, and fails if a table was altered. That is not a failure of a handler, so its error is
   // rethrown unchanged.
-  const finish = () => Promise.all([segment.cache.flush(), Promise.allSettled([layout.verify()])])
+  const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify()])])
   // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
   const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason

@@ -101,7 +101,10 @@ const searchPathsOf = ({ databaseName, schema }: BoundTable, batch: Batch): stri
 /** What a run knows about a key is wrong if the table's name has meant several tables. */
 export function refuseSeveralPaths(table: BoundTable, batch: Batch): void {
   if (searchPathsOf(table, batch).length < 2) return
-  throw refusal(table, 'reads a missing row and changes rows, under several search paths. Use one path, or name the schema in table().')
+  throw refusal(
+    table,
+    'reads a missing row and changes rows, under several search paths or with a trigger that sets one. Name the schema in table().',
+  )
 }
 
 async function canCheck(table: BoundTable, batch: Batch): Promise<boolean> {

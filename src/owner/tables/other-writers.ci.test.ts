@@ -410,15 +410,6 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       await database.sql`set local search_path = public`
     }
     expect([await shop.alone(restorePath), await shop.valuesOf('tenant.plain', 'b')]).toEqual([[null], [101]])
-    await shop.runExternal(`create function enter() returns trigger language plpgsql as 'begin set local search_path = tenant; return new; end';
-      create trigger enter after insert on child for each row execute function enter()`)
-    const byTrigger: Step = async ({ plain }, { databases: { database } }) => {
-      await database.sql`insert into child (id) values ('e')`
-      const row = await plain.get('e')
-      if (row === null) await shop.runExternal("insert into tenant.plain (id, n) values ('e', 100)")
-      plain.update('e', { n: (row?.n ?? 0) + 1 })
-    }
-    expect([await shop.alone(byTrigger), await shop.valuesOf('tenant.plain', 'e')]).toEqual([[null], [101]])
     await shop.runExternal("insert into plain (id) values ('a')")
     const addToTenant: Step = async ({ plain }, { databases: { database } }) => {
       await plain.get('a')
@@ -441,6 +432,25 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       plain.add('d', { n: 1 })
     }
     expect(await shop.alone(move, inOtherZone)).toEqual([expect.stringContaining('several search paths'), null])
+  })
+
+  it('keeps the search path that a trigger sets from later commands, and refuses to rely on a missing row under it', async () => {
+    const shop = await start('postgres')
+    await shop.runExternal(`create schema tenant; create table tenant.plain (like plain including all); create table tenant.child (like child);
+      create function use_tenant() returns void language plpgsql as 'begin set local search_path = tenant; end';
+      create function enter() returns trigger language plpgsql as 'begin perform use_tenant(); return new; end';
+      create trigger enter after insert on child for each row execute function enter()`)
+    const enter =
+      (id: string): Step =>
+      ({ child }) =>
+        child.insert({ id })
+    expect(await shop.batch(enter('a'), ({ plain }) => plain.insert({ id: 'a' }), enter('b'))).toEqual([null, null, null])
+    expect(await shop.valuesOf('plain', 'a')).toEqual([0])
+    const raise: Step = async (tables) => {
+      enter('c')(tables, null)
+      tables.plain.update('c', { n: (await tables.plain.get('c'))?.n ?? 0 })
+    }
+    expect(await shop.alone(raise)).toEqual([expect.stringContaining('a trigger that sets one')])
   })
 
   it("does not overwrite another program's row with a reserved id that it has read as missing", async () => {

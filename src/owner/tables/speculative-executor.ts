@@ -131,6 +131,12 @@ export class TableSegment {
     return commands.length
   }
 
+  /** Sends the remaining writes. The settings that their triggers make are undone before any later statement. */
+  flush(): Promise<unknown> {
+    if (this.#checkPoints.addRead()) this.cache.addBarrier(this.#host.checkDeferred)
+    return this.cache.flush()
+  }
+
   /**
    * Requests all rows that the previous execution of the command's handler read, so that the next round trip loads
    * them. Returns the reason why some of these rows are not cached, or null if all are cached.

@@ -161,10 +161,11 @@ export const tableCatalog: TableCatalog = {
     }
   },
 
-  // A trigger can change the search path, which no statement's text shows.
+  // A trigger that is too new for `scopes/trigger-summary.ts` may have changed the search path.
   async isOpenToOthers(database, { name, identity }) {
     const isLocked = `relation = any(${familyOf(identity)}) and pid = pg_backend_pid() and mode = 'AccessExclusiveLock'`
-    const query = `select 1 where ${oidOf(name)} = ${identity}::oid and not exists (select from pg_locks where ${isLocked})`
+    const isDeclared = name.includes('.') ? 'true' : `${oidOf(name)} = ${identity}::oid`
+    const query = `select 1 where ${isDeclared} and not exists (select from pg_locks where ${isLocked})`
     return (await runQuery(database, query)).length > 0
   },
 

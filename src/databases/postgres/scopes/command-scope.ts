@@ -77,6 +77,7 @@ export class CommandScope {
   /** See `Batch.searchPathsOf`. */
   searchPathsOf(table: string): string[] {
     const paths = [...(this.#pathsByTable.get(table) ?? [])]
+    if (this.#context.triggers.changesPath && this.#writes.length > 0) paths.push(usualPath, { schemas: 'unknown' })
     return [...new Set(paths.map(({ schemas }) => (schemas === this.#usual?.schemas ? '' : schemas)))]
   }
 
