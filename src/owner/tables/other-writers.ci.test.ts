@@ -437,7 +437,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
   it('keeps the search path that a trigger sets from later commands, and refuses to rely on a missing row under it', async () => {
     const shop = await start('postgres')
     await shop.runExternal(`create schema tenant; create table tenant.plain (like plain including all); create table tenant.child (like child);
-      create function use_tenant() returns void language plpgsql as 'begin set local search_path = tenant; end';
+      create function use_tenant() returns text language sql return set_config('search_path', 'tenant', true);
       create function enter() returns trigger language plpgsql as 'begin perform use_tenant(); return new; end';
       create trigger enter after insert on child for each row execute function enter()`)
     const enter =
@@ -487,6 +487,17 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       plain.add('a', { n: 1 })
     }
     expect(await shop.alone(create)).toEqual([expect.stringContaining('No second connection')])
+  })
+
+  it("leaves the settings of the user's pool alone if no function changes a setting", async () => {
+    let url = ''
+    await openDatabase('postgres', 'create table note (region text)', 'shop', async (given) => (url = given))
+    const pool = new pg.Pool({ connectionString: url, max: 3 }).on('connect', (client) => client.query("set app.region = 'eu'"))
+    afterTest(() => pool.end())
+    const shop = await startSteps({ note: table(postgres('shop', { pool }), 'note') })
+    await shop.batch(({ note }) => note.insert({ region: 'a' }))
+    const read: Step = async (_, { databases: { database } }) => accept(await database.sql`select current_setting('app.region') as region`)
+    expect(await shop.alone(read)).toEqual([[{ region: 'eu' }]])
   })
 
   it('upserts a key after a column was dropped, and into a table whose publication forbids updates', async () => {

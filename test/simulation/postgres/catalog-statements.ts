@@ -14,7 +14,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
   return {
     identity: String(Buffer.from(name).reduce((sum, byte) => sum + byte, 16_384)),
     version: '1',
-    deferrableVersion: '#',
+    triggersVersion: '#',
     descendants: [],
     hasInheritors: false,
     isUtf8: true,

@@ -11,7 +11,7 @@ import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
-import { deferrableVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
+import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
 
 const namesIn = (table: string, numbers: string): string =>
   `array(select attname from unnest(${numbers}) with ordinality k (n, place) join pg_attribute on attrelid = ${table} and attnum = n order by place)`
@@ -37,7 +37,7 @@ export const isDescribeQuery = (sql: string): boolean => sql.startsWith(describe
 // A domain may refuse null or get a default at any time. Reporting it as NOT NULL makes both values unknown.
 const describeQuery = (
   name: string,
-): string => `${describeStart}, t.oid, 'version', ${versionSql}, 'deferrableVersion', ${deferrableVersionSql},
+): string => `${describeStart}, t.oid, 'version', ${versionSql}, 'triggersVersion', ${triggersVersionSql},
   'descendants', oids[2:], 'hasInheritors', relkind <> 'p' and cardinality(oids) > 1,
   'isUtf8', current_setting('server_encoding') = 'UTF8',
   'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull or typtype = 'd',
@@ -87,7 +87,7 @@ from pg_class t, lateral (select ${familyOf('t.oid')} as oids offset 0) as membe
 interface TableDescription {
   readonly identity: string
   readonly version: string
-  readonly deferrableVersion: string
+  readonly triggersVersion: string
   readonly descendants: readonly string[]
   /** True if other tables inherit from this table. Unlike partitions, they may repeat its keys. */
   readonly hasInheritors: boolean
@@ -133,7 +133,7 @@ export const tableCatalog: TableCatalog = {
     return {
       name,
       identity,
-      version: sideEffects !== null || cascades ? version + table.deferrableVersion : version,
+      version: sideEffects !== null || cascades ? version + table.triggersVersion : version,
       descendants,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,

@@ -64,17 +64,18 @@ export const versionSql = `case
   when t.relhassubclass or exists (select from pg_enum where ${enumsOf('t.oid')}) then ${extendedVersion('t.oid')}
   else ${ownVersion('t.oid')} end`
 
-const deferrableMark = '#'
+const triggersMark = '#'
 
 /**
- * Extends the version of a table whose writes may reach any other table, so that it covers every deferrable constraint.
+ * Extends the version of a table whose writes may reach any other table, so that it covers every trigger and function.
  * A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
  */
-export const deferrableVersionSql = `concat('${deferrableMark}',
-  ${rowVersions('pg_trigger', "tgdeferrable and (select relpersistence from pg_class where oid = tgrelid) <> 't'")})`
+export const triggersVersionSql = `concat('${triggersMark}',
+  ${rowVersions('pg_trigger', "(tgdeferrable or not tgisinternal) and (select relpersistence from pg_class where oid = tgrelid) <> 't'")}, ' ',
+  ${rowVersions('pg_proc', 'oid >= 16384')})`
 
 /** Builds a condition that is true while the table has this version. */
 export function hasVersionSql(oid: string, version: string): string {
   const versionOf = version.includes(dependencyMark) ? fullVersion : version.includes(extensionMark) ? extendedVersion : ownVersion
-  return `${versionOf(oid)}${version.includes(deferrableMark) ? ` || ${deferrableVersionSql}` : ''} = '${version}'`
+  return `${versionOf(oid)}${version.includes(triggersMark) ? ` || ${triggersVersionSql}` : ''} = '${version}'`
 }

@@ -92,8 +92,11 @@ export class CommandScope {
   record(call: MethodCall, writes: boolean): Surrounding {
     const { triggers } = this.#context
     const before: ObservedStatement[] = []
-    // The summary must not be older than the schema of a declared table, or a new deferred constraint would go unchecked.
-    if (call.method === 'sql' && isDescribeQuery(call.parts[0] ?? '')) triggers.invalidate()
+    // The summary must not be older than the schema of a declared table, and must be known before the table's first write.
+    if (call.method === 'sql' && isDescribeQuery(call.parts[0] ?? '')) {
+      triggers.invalidate()
+      return { before, after: [{ ...(triggers.dueQuery as PipelineStatement), onResult: (result) => triggers.update(result) }] }
+    }
     if (call.method === 'sql' && (isCatalogQuery(call.parts) || isLockStatement(call.parts))) return { before, after: none }
     if (writes) {
       this.#writes.push(call)
