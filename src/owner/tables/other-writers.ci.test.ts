@@ -492,7 +492,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
   it("leaves the settings of the user's pool alone if no function changes a setting", async () => {
     let url = ''
     await openDatabase('postgres', 'create table note (region text)', 'shop', async (given) => (url = given))
-    const pool = new pg.Pool({ connectionString: url, max: 3 }).on('connect', (client) => client.query("set app.region = 'eu'"))
+    const pool = new pg.Pool({ connectionString: url, max: 3 }).on('connect', (client) => void client.query("set app.region = 'eu'"))
     afterTest(() => pool.end())
     const shop = await startSteps({ note: table(postgres('shop', { pool }), 'note') })
     await shop.batch(({ note }) => note.insert({ region: 'a' }))
@@ -510,6 +510,13 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.batch(ensure)).toEqual([null])
     await shop.runExternal('alter table plain drop column n')
     expect(await shop.batch(ensure)).toEqual([null])
+  })
+
+  it('refuses an addition to an identity column, also after a read', async () => {
+    const schema = 'create table line (id integer primary key, n integer generated always as identity); insert into line values (1)'
+    const shop = await startSteps({ line: table<{ id: number }>((await openDatabase('postgres', schema)).handle, 'line').key('id') })
+    const raise: Step = async ({ line }) => (await line.get(1)) && line.add(1, { n: 5 })
+    expect(await shop.batch(raise)).toEqual([expect.stringMatching(/^sql-failed/)])
   })
 
   it('never sends a stand-in to the database', async () => {

@@ -217,9 +217,10 @@ function asUpdate(write: Write, after: PredictedRow): Write {
   const { table, added } = write.shape
   const values: Record<string, SqlValue> = {}
   for (const name of table.key) values[name] = write.values[name] as SqlValue
-  for (const { name } of added) {
+  for (const { name, isInsertOnly } of added) {
     const sum = after[name]
-    if (sum === unknown || sum === undefined) return write
+    // An update would ignore the column, where the database refuses the addition.
+    if (isInsertOnly || sum === unknown || sum === undefined) return write
     values[name] = sum
   }
   return {

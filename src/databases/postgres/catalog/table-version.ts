@@ -70,9 +70,10 @@ const triggersMark = '#'
  * Extends the version of a table whose writes may reach any other table, so that it covers every trigger and function.
  * A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
  */
-export const triggersVersionSql = `concat('${triggersMark}',
-  ${rowVersions('pg_trigger', "(tgdeferrable or not tgisinternal) and (select relpersistence from pg_class where oid = tgrelid) <> 't'")}, ' ',
-  ${rowVersions('pg_proc', 'oid >= 16384')})`
+export const triggersVersionSql = `concat_ws(' ', '${triggersMark}',
+  ${rowVersions('pg_trigger', "tgdeferrable and (select relpersistence from pg_class where oid = tgrelid) <> 't'")},
+  (select sum(distinct tgfoid::bigint) from pg_trigger where not tgisinternal),
+  ${rowVersions('pg_proc', 'oid >= 16384 and pronamespace <> pg_my_temp_schema() and not pg_is_other_temp_schema(pronamespace)')})`
 
 /** Builds a condition that is true while the table has this version. */
 export function hasVersionSql(oid: string, version: string): string {

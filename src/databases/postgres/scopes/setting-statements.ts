@@ -22,6 +22,9 @@ const namedCall = /(?:"([^"]+)"|(?<![\w$\u0080-\uffff])([\w$\u0080-\uffff]+))(?:
  */
 export const settingSourcePattern = String.raw`$re$set_config|update\s+(pg_catalog\.)?pg_settings|(^|[;'$]|\*/|--[^\n]*\n|\m(begin|then|else|loop))\s*(re)?set\s$re$`
 
+/** SQL for a LIKE pattern that matches a parsed expression with a call of `set_config`. */
+export const setConfigPattern = `'%:funcid ' || 'set_config'::regproc::oid || ' %'`
+
 const withoutHarmlessCalls = (text: string): string => text.replace(insertTarget, ',').replace(harmlessCalls, ',')
 
 /** Returns true if the statement can change a setting without calling a function of the app. */

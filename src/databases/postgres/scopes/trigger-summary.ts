@@ -4,29 +4,33 @@
  * write, so a migration is noticed within `maxAgeMs`. Commands with `tables` notice it at once (`catalog/table-version.ts`).
  */
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
-import { settingSourcePattern } from './setting-statements.ts'
+import { setConfigPattern, settingSourcePattern } from './setting-statements.ts'
 
 const maxAgeMs = 5_000
 
-/** The user's functions that change a setting. A function with a standard SQL body has no `prosrc`. */
-const settersSql = `select * from (select oid, proname, case when prosrc = '' then pg_get_functiondef(oid) else prosrc end as source
-  from pg_proc where oid >= 16384 and prokind <> 'a' offset 0) as own where source ~* ${settingSourcePattern}`
+/** A standard SQL body has no `prosrc`, and printing it would lock its tables. So any `set_config` in it may set the search path. */
+const sourceSql = `case when prosrc <> '' then prosrc
+  when to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} then 'set_config search_path' end`
 
-/** Finds the triggers whose function sets the search path, or mentions a function that does. */
-const pathTriggersSql = `with recursive setter as (
-    select oid, proname from (${settersSql}) as direct where source ~* 'search_path|set +(local +)?schema'
-    union select p.oid, p.proname from pg_proc p join setter s on p.oid >= 16384 and strpos(lower(p.prosrc), lower(s.proname)) > 0)
-  select from setter join pg_trigger t on t.tgfoid = setter.oid`
+/** Defines `setter`: the user's functions that change a setting, themselves or through other functions. */
+const withSetters = String.raw`with recursive setter (oid, proname, sets_path) as (
+  select oid, proname, source ~* 'search_path|set +(local +)?schema'
+  from (select oid, proname, ${sourceSql} as source from pg_proc p where oid >= 16384 offset 0) as own where source ~* ${settingSourcePattern}
+  union select p.oid, p.proname, sets_path from pg_proc p join setter s on p.oid >= 16384 and case
+    when prosrc = '' then exists (select from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid and refobjid = s.oid)
+    when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
 
-const isInExpression = `exists (select from pg_depend where refclassid = 'pg_proc'::regclass and refobjid = setter.oid
-  and classid in ('pg_attrdef'::regclass, 'pg_constraint'::regclass, 'pg_policy'::regclass))`
+/** True if a trigger, or a default, check, policy or domain, calls the setter. */
+const isCalledByWrites = `exists (select from pg_depend where refclassid = 'pg_proc'::regclass and refobjid = setter.oid
+  and classid = any('{pg_trigger,pg_attrdef,pg_constraint,pg_policy,pg_type}'::regclass[]))`
 
 const summaryQuery: PipelineStatement = {
   text: `select coalesce(bool_or(tginitdeferred), false) as has_deferred,
   coalesce(bool_or(tgdeferrable and not tginitdeferred), false) as has_immediate,
-  case when bool_or(not tgisinternal) then exists (${settersSql})
-    else exists (select from (${settersSql}) as setter where ${isInExpression}) end as changes_settings,
-  case when bool_or(not tgisinternal) then exists (${pathTriggersSql}) else false end as changes_path,
+  case when bool_or(not tgisinternal) then exists (${withSetters} select from setter)
+    else exists (${withSetters} select from setter where ${isCalledByWrites}) end
+    or exists (select from pg_attrdef where adbin::text like ${setConfigPattern}) as changes_settings,
+  exists (${withSetters} select from setter where sets_path and ${isCalledByWrites}) as changes_path,
   json_agg((select lower(relname) from pg_class where oid = tgrelid))
     filter (where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0))::text as checked_tables
 from pg_trigger`,
@@ -42,7 +46,7 @@ export class TriggerSummary {
   hasImmediate = true
   /** True if a function changes a setting, and a trigger or a table's expression may call it. */
   changesSettings = false
-  /** True if a trigger may set the search path. */
+  /** True if a trigger or a table's expression may set the search path. */
   changesPath = false
   /** The tables with a constraint trigger, or with a deferrable unique or exclusion constraint, in lower case. */
   checkedTables: readonly string[] = []
