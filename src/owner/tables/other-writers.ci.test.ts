@@ -437,6 +437,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
   it('keeps the search path that a trigger sets from later commands, and refuses to rely on a missing row under it', async () => {
     const shop = await start('postgres')
     await shop.runExternal(`create schema tenant; create table tenant.plain (like plain including all); create table tenant.child (like child);
+      create function set_config(name text) returns text language sql return name;
       create function use_tenant() returns text language sql return set_config('search_path', 'tenant', true);
       create function enter() returns trigger language plpgsql as 'begin perform use_tenant(); return new; end';
       create trigger enter after insert on child for each row execute function enter()`)
@@ -498,6 +499,20 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     await shop.batch(({ note }) => note.insert({ region: 'a' }))
     const read: Step = async (_, { databases: { database } }) => accept(await database.sql`select current_setting('app.region') as region`)
     expect(await shop.alone(read)).toEqual([[{ region: 'eu' }]])
+  })
+
+  it("keeps a setting that a domain's default makes from the next command", async () => {
+    const { handle, runExternal } = await openDatabase(
+      'postgres',
+      `create domain actor as text default set_config('app.actor', 'ann', true); create table visit (id integer, who actor);
+      create table note (id integer, who text default current_setting('app.actor', true))`,
+    )
+    const shop = await startSteps({ visit: table(handle, 'visit'), note: table(handle, 'note') })
+    await shop.batch(
+      ({ visit }) => visit.insert({ id: 1 }),
+      ({ note }) => note.insert({ id: 1 }),
+    )
+    expect(await runExternal('select who from note')).toEqual([{ who: '' }])
   })
 
   it('upserts a key after a column was dropped, and into a table whose publication forbids updates', async () => {

@@ -9,7 +9,7 @@ import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
 import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
-import { setConfigPattern } from '../scopes/setting-statements.ts'
+import { settingExpressionsSql } from '../scopes/setting-statements.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
@@ -82,7 +82,7 @@ const describeQuery = (
     when relkind = 'p' or relhassubclass or exists (select from pg_inherits where inhrelid = t.oid) then 'is partitioned or inherited'
     when relkind <> 'r' or relhasrules then 'is a view, a foreign table or a table with rules'
     when relrowsecurity then 'has row-level security'
-    when exists (select from pg_attrdef where adrelid = t.oid and adbin::text like ${setConfigPattern}) then 'has a default that changes a setting'
+    when exists ((${expressionsOf('t.oid')}) intersect (${settingExpressionsSql})) then 'has a default or a check that changes a setting'
     when ${callsOwnFunction(expressionsOf('t.oid'))} then 'has a default or a check that calls a function of your own' end)::text as facts
 from pg_class t, lateral (select ${familyOf('t.oid')} as oids offset 0) as members where t.oid = ${oidOf(name)}`
 

@@ -65,14 +65,15 @@ export const versionSql = `case
   else ${ownVersion('t.oid')} end`
 
 const triggersMark = '#'
+const isOnLastingTable = "(select relpersistence from pg_class where oid = tgrelid) <> 't'"
 
 /**
  * Extends the version of a table whose writes may reach any other table, so that it covers every trigger and function.
  * A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
  */
 export const triggersVersionSql = `concat_ws(' ', '${triggersMark}',
-  ${rowVersions('pg_trigger', "tgdeferrable and (select relpersistence from pg_class where oid = tgrelid) <> 't'")},
-  (select sum(distinct tgfoid::bigint) from pg_trigger where not tgisinternal),
+  ${rowVersions('pg_trigger', `(tgdeferrable or tgconstraint <> 0 and not tgisinternal) and ${isOnLastingTable}`)},
+  (select sum(distinct tgfoid::bigint) from pg_trigger where not tgisinternal and ${isOnLastingTable}),
   ${rowVersions('pg_proc', 'oid >= 16384 and pronamespace <> pg_my_temp_schema() and not pg_is_other_temp_schema(pronamespace)')})`
 
 /** Builds a condition that is true while the table has this version. */

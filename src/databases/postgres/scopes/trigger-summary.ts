@@ -4,13 +4,13 @@
  * write, so a migration is noticed within `maxAgeMs`. Commands with `tables` notice it at once (`catalog/table-version.ts`).
  */
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
-import { setConfigPattern, settingSourcePattern } from './setting-statements.ts'
+import { setConfigPattern, settingExpressionsSql, settingSourcePattern } from './setting-statements.ts'
 
 const maxAgeMs = 5_000
 
-/** A standard SQL body has no `prosrc`, and printing it would lock its tables. So any `set_config` in it may set the search path. */
-const sourceSql = `case when prosrc <> '' then prosrc
-  when to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} then 'set_config search_path' end`
+/** A standard SQL body has no `prosrc`, and printing it would lock its tables. Its parsed form lists a constant's bytes. */
+const sourceSql = `case when prosrc <> '' then prosrc when to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} then
+  case when to_jsonb(p) ->> 'prosqlbody' like '%${Buffer.from('search_path').join(' ')}%' then 'set_config search_path' else 'set_config' end end`
 
 /** Defines `setter`: the user's functions that change a setting, themselves or through other functions. */
 const withSetters = String.raw`with recursive setter (oid, proname, sets_path) as (
@@ -29,7 +29,7 @@ const summaryQuery: PipelineStatement = {
   coalesce(bool_or(tgdeferrable and not tginitdeferred), false) as has_immediate,
   case when bool_or(not tgisinternal) then exists (${withSetters} select from setter)
     else exists (${withSetters} select from setter where ${isCalledByWrites}) end
-    or exists (select from pg_attrdef where adbin::text like ${setConfigPattern}) as changes_settings,
+    or exists (${settingExpressionsSql}) as changes_settings,
   exists (${withSetters} select from setter where sets_path and ${isCalledByWrites}) as changes_path,
   json_agg((select lower(relname) from pg_class where oid = tgrelid))
     filter (where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0))::text as checked_tables
