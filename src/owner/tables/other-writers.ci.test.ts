@@ -501,10 +501,11 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(read)).toEqual([[{ region: 'eu' }]])
   })
 
-  it("keeps a setting that a domain's default makes from the next command", async () => {
+  it('keeps a setting that a nested domain makes from the next command', async () => {
     const { handle, runExternal } = await openDatabase(
       'postgres',
-      `create domain actor as text default set_config('app.actor', 'ann', true); create table visit (id integer, who actor);
+      `create domain base as text check (set_config('app.actor', 'ann', true) <> ''); create domain actor as base;
+      create table visit (id integer, who actor);
       create table note (id integer, who text default current_setting('app.actor', true))`,
     )
     const shop = await startSteps({ visit: table(handle, 'visit'), note: table(handle, 'note') })

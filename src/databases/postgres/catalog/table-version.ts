@@ -17,8 +17,11 @@ const ownVersion = (oid: string): string => `concat_ws(' ', ${oid}::oid, (select
 
 const enumsOf = (oid: string): string => `enumtypid = any(array(select atttypid from pg_attribute where attrelid = ${oid}))`
 
-const domainsOf = (oid: string): string =>
-  `array(select atttypid from pg_attribute join pg_type y on y.oid = atttypid where attrelid = ${oid} and y.typtype = 'd')`
+/** Includes the domains on which a column's domain is based. */
+const domainsOf = (oid: string): string => `array(with recursive used (id, base) as (
+  select y.oid, y.typbasetype from pg_attribute join pg_type y on y.oid = atttypid where attrelid = ${oid} and y.typtype = 'd'
+  union select y.oid, y.typbasetype from used, lateral (select oid, typbasetype from pg_type where oid = base and typtype = 'd' offset 0) as y)
+  select id from used)`
 
 /** Without the first condition, the planner expects most constraints to match, and reads all of them. */
 const isDomainConstraint = (oid: string): string => `contypid > 0 and contypid = any(${domainsOf(oid)})`

@@ -20,9 +20,10 @@ const withSetters = String.raw`with recursive setter (oid, proname, sets_path) a
     when prosrc = '' then exists (select from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid and refobjid = s.oid)
     when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
 
-/** True if a trigger, or a default, check, policy or domain, calls the setter. */
+/** True if a trigger, or a default, check, policy, domain or rule, calls the setter. */
 const isCalledByWrites = `exists (select from pg_depend where refclassid = 'pg_proc'::regclass and refobjid = setter.oid
-  and classid = any('{pg_trigger,pg_attrdef,pg_constraint,pg_policy,pg_type}'::regclass[]))`
+  and (classid = any('{pg_trigger,pg_attrdef,pg_constraint,pg_policy,pg_type}'::regclass[])
+    or classid = 'pg_rewrite'::regclass and exists (select from pg_rewrite r where r.oid = objid and ev_type <> '1')))`
 
 const summaryQuery: PipelineStatement = {
   text: `select coalesce(bool_or(tginitdeferred), false) as has_deferred,
