@@ -37,6 +37,8 @@ export interface CheckContext {
 
 /** What the earlier runs of one command in this transaction have shown. */
 export class Reruns {
+  /** See `reserved-ids.ts`. */
+  idCollisions = 0
   /** By the id of a table, and the name of a key. */
   readonly #keysToLock = new Map<string, Map<string, Row>>()
   /** The tables whose rows can be locked before the handler starts, because it needs no tenant or role to see them. */

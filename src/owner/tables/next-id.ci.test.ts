@@ -1,10 +1,10 @@
 /** Tests that `nextId` reserves its ids on the database servers. */
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { openDatabase, startSteps } from '../../../test/support/tables.ts'
+import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { table } from '../../index.ts'
-import { autoIncrementSchema, declarationsOf, idsOf, keeps, nextIdOn, rejects } from './test-support/next-id-conformance.ts'
+import { autoIncrementSchema, declarationsOf, idsOf, keeps, nextIdOn, rejects, usesOfId } from './test-support/next-id-conformance.ts'
 
 const missing = serverMissing('mariadb')
 
@@ -19,6 +19,25 @@ describe.skipIf(missing !== null)(`on mariadb${skipSuffix(missing)}`, { timeout:
     for (const form of ['alone', 'batch', 'alone', 'batch'] as const)
       results.push(...(await Promise.all(owners.map((owner) => owner[form](rejects, keeps, rejects)))).flat())
     expect(new Set(idsOf(results).filter((id) => id >= 100)).size).toBe(24)
+  })
+
+  it("leaves another program's row unchanged if AUTO_INCREMENT gave it the reserved id", async () => {
+    const { handle, runExternal } = await openDatabase('mariadb', autoIncrementSchema('mariadb'))
+    const shop = await startSteps(declarationsOf(handle))
+    for (const form of ['batch', 'alone'] as const) {
+      for (const [name, use] of Object.entries(usesOfId)) {
+        let taken: unknown
+        const step: Step = async ({ line }) => {
+          const id = await line.nextId()
+          while (taken === undefined) {
+            await runExternal('insert into line (n) values (100)')
+            taken = (await runExternal(`select id from line where id = ${id}`))[0]?.['id']
+          }
+          await use(line, id)
+        }
+        expect([await shop[form](step), await runExternal(`select n from line where id = ${taken}`)], name).toEqual([[null], [{ n: 100 }]])
+      }
+    }
   })
 
   it('skips the first id that another owner has reserved', async () => {

@@ -13,9 +13,9 @@ import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
 import { HotRows } from './hot-rows.ts'
 import { hasUnknown, type Lookup, type LookupResult, mayMove, reservationOf, statementOf, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
+import { idValue } from './reserved-ids.ts'
 import { needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
 import { findRowsMax } from './table-handle.ts'
-import { idValue } from './unbatched-access.ts'
 import { entryOf, WriteLog } from './write-buffer.ts'
 
 /**

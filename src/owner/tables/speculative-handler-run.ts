@@ -21,6 +21,7 @@ import { type BoundTable, idOf, type PredictedRow } from './declared-table-regis
 import { type LookupResult, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, reservationOf } from './lookups.ts'
 import type { RowCache } from './row-cache.ts'
 import { MissingRows } from './missing-rows.ts'
+import { isGeneratedByEngine } from './reserved-ids.ts'
 import { standInsOf } from './stand-ins.ts'
 import { isCertain, rowAfter, type Write } from './row-writes.ts'
 
@@ -184,6 +185,7 @@ export class SpeculativeRun extends TableAccess {
       return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found))
         ? found
         : this.#fallBack('own-write', table)
+    if (this.#hasTakenId(table, found)) return this.#fallBack('own-write', table)
     if (kind === 'get') {
       let row = found as PredictedRow | null
       for (const write of own) {
@@ -200,6 +202,13 @@ export class SpeculativeRun extends TableAccess {
     const rows = own.length === 0 || stored.length > findRowsMax ? stored : this.#withOwnWrites(lookup, stored, own)
     if (rows === null) return this.#fallBack('own-write', table)
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
+  }
+
+  /** Returns true if a stored row has an id that this run got from `nextId`. See `reserved-ids.ts`. */
+  #hasTakenId(table: BoundTable, found: LookupResult | undefined): boolean {
+    if (this.#idCalls?.has(table) !== true || !isGeneratedByEngine(table) || found === null) return false
+    const stored = new Set<unknown>(([found].flat() as PredictedRow[]).map((row) => row[table.key[0] as string]))
+    return this.#reads.some((read) => read.lookup.kind === 'id' && read.lookup.table === table && stored.has(read.found))
   }
 
   /**

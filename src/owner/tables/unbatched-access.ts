@@ -3,7 +3,7 @@
  * runs alone under a savepoint.
  */
 import type { Tables } from '../../app/table.ts'
-import type { ReadDatabase, SqlValue, Row } from '../../databases/contract.ts'
+import type { ReadDatabase, Row } from '../../databases/contract.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
@@ -12,10 +12,8 @@ import type { Binding, BoundTable } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
+import { ReservedIds } from './reserved-ids.ts'
 import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write } from './row-writes.ts'
-
-/** Converts an id to the type that the database returns: a number if it is a safe integer, and otherwise a bigint. */
-export const idValue = (id: bigint): SqlValue => (id <= Number.MAX_SAFE_INTEGER ? Number(id) : id)
 
 const directReader: TableReader<ReadTable> = {
   async get(table, key) {
@@ -66,6 +64,7 @@ export async function runDirectly<T>(
   if (atRisk.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
   const doubts = missingRows.doubts()
   return async (context) => {
+    await access.ids.settle()
     for (const table of atRisk) refuseSeveralPaths(table, context.batch)
     // A run with a failed statement is rolled back anyway.
     if (doubts.length > 0 && context.batch.failure === null) await reruns.settle(doubts, context)
@@ -87,6 +86,7 @@ class DirectAccess extends TableAccess {
   readonly end = deferred<{ readonly result: unknown; readonly hasFailed: boolean }>()
   /** The statements that the handler does not await. They never reject, because the batch records their failures. */
   readonly statements: Promise<void>[] = []
+  readonly ids: ReservedIds
   readonly #reruns: Reruns
   readonly #usedTables = new Set<BoundTable>()
   #pendingReads = 0
@@ -94,6 +94,7 @@ class DirectAccess extends TableAccess {
   constructor(missingRows: MissingRows, reruns: Reruns) {
     super(missingRows)
     this.#reruns = reruns
+    this.ids = new ReservedIds(reruns)
   }
 
   get hasPendingReads(): boolean {
@@ -109,15 +110,13 @@ class DirectAccess extends TableAccess {
   }
 
   nextId(table: BoundTable): Promise<unknown> {
-    return this.#read({ kind: 'id', table, where: {} }, async () => {
-      const [id] = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, 1)
-      return idValue(id as bigint)
-    })
+    return this.#read({ kind: 'id', table, where: {} }, () => this.ids.next(table))
   }
 
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
     this.lockFirst(shape.table)
+    this.ids.beforeWrite(write)
     // An earlier lock on the key may belong to a table of another search path.
     if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
     this.statements.push(sendAndCount(write).catch(() => undefined))
@@ -152,7 +151,9 @@ class DirectAccess extends TableAccess {
           this.#pendingReads -= 1
           this.recordResult(call, writeCount, value)
           if (call.kind === 'find') this.missingRows.recordFound(call.table, value as Row[], this.writeCount)
-          if (!this.isOver) resolve(value)
+          if (this.isOver) return
+          if (call.kind !== 'id') this.ids.afterRead(call.table, [value ?? []].flat() as Row[])
+          resolve(value)
         },
         (error: unknown) => this.fail(error),
       )

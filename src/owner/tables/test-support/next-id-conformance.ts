@@ -13,6 +13,17 @@ const deletes: Step = async ({ line }) => {
   return accept(id)
 }
 
+/** The calls that could change a row through an id from `nextId`. */
+export const usesOfId: Record<string, Step> = {
+  insert: (line, id) => line.insert({ id, n: 1 }),
+  upsert: (line, id) => line.upsert({ id, n: 1 }),
+  update: (line, id) => line.update(id, { n: 1 }),
+  add: (line, id) => line.add(id, { n: 1 }),
+  delete: (line, id) => line.delete(id),
+  get: async (line, id) => (await line.get(id)) && line.update(id, { n: 1 }),
+  find: async (line, id) => (await line.find({ n: 100 })) && line.upsert({ id, n: 1 }),
+}
+
 export const idsOf = (results: readonly unknown[]): number[] => results.map((result) => Number(String(result).replace('id-', '')))
 
 export function nextIdOn(engine: Engine): void {
@@ -62,6 +73,28 @@ export function nextIdOn(engine: Engine): void {
     const ids = (await runExternal('select id from line order by code')).map(({ id }) => Number(id))
     expect(ids).toEqual(ids.toSorted((a, b) => a - b))
     expect(new Set([...ids, ...idsOf(reserved)]).size).toBe(count + reserved.length)
+  })
+
+  it("runs a command again if its SQL gets the reserved id from the engine, but not for a row that is the handler's own", async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    for (const [name, use] of Object.entries(usesOfId)) {
+      const step: Step = async ({ line }, { databases: { database } }) => {
+        const id = await line.nextId()
+        await database.insertMany('line', Array(20).fill({ n: 100 }))
+        await use(line, id)
+      }
+      expect(await shop.alone(step), name).toEqual([null])
+      expect(await runExternal('select n from line where n = 100'), name).toHaveLength(20)
+      await runExternal('update line set n = 0')
+    }
+    const createsOwn: Step = async ({ line }, { databases: { database } }) => {
+      const id = await line.nextId()
+      await database.sql`insert into line (id, n) values (${id}, 5)`
+      line.add(id, { n: 1 })
+      return accept((await line.get(id)).n)
+    }
+    expect(await shop.alone(createsOwn)).toEqual([6])
   })
 }
 
