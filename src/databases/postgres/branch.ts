@@ -14,12 +14,13 @@
  * with the first statement, so that statement cannot run if BEGIN fails. The marker is sent with PREPARE TRANSACTION or
  * COMMIT, so nothing is prepared or committed without a marker.
  */
-import type { Database, Row } from '../contract.ts'
+import type { Database, ReadDatabase, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { databaseOf, type MethodCall, type SqlCall } from '../sql/database-method-calls.ts'
 import { recoverInSavepoint } from '../sql/orm-statements.ts'
+import { runQuery } from '../sql/table-schema.ts'
 import { scopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { epochOutdatedError } from '../sql/system-tables.ts'
@@ -80,6 +81,8 @@ export interface BranchContext {
   /** The settings that other clients have made in a shared session. */
   readonly sharedSettings: readonly Setting[]
   readonly triggers: TriggerSummary
+  /** Reads on another connection. */
+  readonly reader: ReadDatabase
   readonly beforePrepare: () => void
 }
 
@@ -123,6 +126,12 @@ export class PostgresBranch implements Branch {
   /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
   readonly #scope: CommandScope
+  readonly #triggers: TriggerSummary
+  /**
+   * Above READ COMMITTED, the transaction's snapshot hides a migration that has committed since. So this other connection
+   * repeats the checks of the catalog, once the writes have locked their tables. Otherwise null.
+   */
+  readonly #catalogReader: ReadDatabase | null
   /** The lock timeout that has replaced the branch's initial timeout, in milliseconds. */
   #lockTimeoutMs: number | null = null
   /** Resolves when the server has reported the role and the search path after the last statement that may have changed them. */
@@ -139,6 +148,8 @@ export class PostgresBranch implements Branch {
     this.#deadlineMs = start.statementTimeoutMs + deadlineGraceMs
     this.#signal = start.signal
     this.#beforePrepare = beforePrepare
+    this.#triggers = context.triggers
+    this.#catalogReader = isolation === 'read committed' ? null : context.reader
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
     // Above READ COMMITTED, the first query takes the snapshot for the whole transaction. At those isolation levels, apply the
@@ -266,11 +277,11 @@ export class PostgresBranch implements Branch {
   pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     const message = new PipelinedCalls()
     this.#sendQueue = this.#sendQueue.then(() => (this.#pipelined = message))
-    this.#waitsForCommit = withCommit
+    this.#waitsForCommit = withCommit && this.#catalogReader === null
     try {
       return calls()
     } finally {
-      if (!withCommit) this.#sendQueue = this.#sendQueue.then(() => this.#sendPipelined(message))
+      if (!this.#waitsForCommit) this.#sendQueue = this.#sendQueue.then(() => this.#sendPipelined(message))
     }
   }
 
@@ -380,14 +391,18 @@ export class PostgresBranch implements Branch {
     const pipelined = this.#pipelined
     this.#pipelined = null
     try {
+      // An app that has used the raw client manages the session's settings itself.
+      const lastScope = this.#client === null ? this.#scope.finalParts() : []
+      const guards = this.#scope.guards()
+      const reader = this.#catalogReader
+      if (reader !== null && this.#failure === null)
+        await Promise.all([...this.#scope.versionChecks, ...guards.map(({ text }) => text)].map((check) => runQuery(reader, check)))
       this.#assertCanSend(action)
       const qualified = this.#systemSchema.qualifyParts(parts)
       // From here on, the branch cannot be cancelled. Cancelling would leave it unknown whether the prepare or commit succeeded.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
-      // An app that has used the raw client manages the session's settings itself.
-      const lastScope = this.#client === null ? this.#scope.finalParts() : []
-      const preamble = [...this.#takePreamble(), ...(pipelined?.parts ?? []), ...lastScope, syncCommitPart]
+      const preamble = [...this.#takePreamble(), ...(pipelined?.parts ?? []), ...lastScope, ...guards, syncCommitPart]
       const results = await this.#sendMessage([...preamble, ...qualified], action)
       const command = results.at(-1)?.command
       // In a failed transaction, COMMIT and PREPARE TRANSACTION both return without an error, but with the command tag ROLLBACK.
@@ -400,6 +415,7 @@ export class PostgresBranch implements Branch {
       connection.release()
       return results.slice(preamble.length)
     } catch (error) {
+      this.#triggers.recordFailure(error)
       const isSent = this.#state === 'ending'
       this.#state = 'aborted'
       if (!(await this.#rollBackOnce()) && isSent && action === 'commit') throw lostInCommit(this.participant, error)

@@ -186,6 +186,7 @@ export class PostgresParticipant implements Participant {
       isShared,
       sharedSettings,
       triggers: this.#triggers,
+      reader: this.reader,
       beforePrepare: () => {
         this.#branches.reserve()
         this.#prepared.markPreparedHere(start.gid)

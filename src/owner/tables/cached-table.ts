@@ -9,12 +9,12 @@
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, idOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { sortByKey } from './key-order.ts'
 import { hasUnknown, type Lookup, type LookupResult, matchIdOf, statementOf, textOf } from './lookups.ts'
 import type { Write } from './row-writes.ts'
 import { findRowsMax } from './table-handle.ts'
-import { entryOf } from './write-buffer.ts'
 
 /** The cached results of `find` calls that filter by the same columns. Each result contains all rows that match its filter. */
 interface Index {

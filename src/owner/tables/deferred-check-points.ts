@@ -6,9 +6,10 @@
  * A check also fires the deferred triggers, which may write. So a check is made before the next read too, if a trigger
  * may be pending.
  */
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, type ForeignKeyLink, idOf } from './declared-table-registry.ts'
 import type { Write } from './row-writes.ts'
-import { entryOf, parentKeyOf } from './write-buffer.ts'
+import { parentKeyOf } from './write-buffer.ts'
 
 /** A trigger or a cascade may write any table, and a constraint trigger may read any table. */
 const isOpaque = ({ shape }: Write): boolean => shape.sideEffectFallback !== null || shape.table.schema.deferred === 'triggers'

@@ -13,11 +13,11 @@ import { failedCalls, type Violation } from '../../databases/failure-contract.ts
 import type { Batch } from '../../home/contract.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { isOutage, runAgain, runLater } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
 import type { Doubt } from './missing-rows.ts'
 import { keyOf, select, sentTrials } from './row-writes.ts'
-import { entryOf } from './write-buffer.ts'
 
 const rerunsMax = 16
 /** If the other connection does not respond, a command is postponed until it has waited this many times its timeout. */
@@ -103,10 +103,7 @@ const searchPathsOf = ({ databaseName, schema }: BoundTable, batch: Batch): stri
 /** What a run knows about a key is wrong if the table's name has meant several tables. */
 export function refuseSeveralPaths(table: BoundTable, batch: Batch): void {
   if (searchPathsOf(table, batch).length < 2) return
-  throw refusal(
-    table,
-    'reads a missing row and changes rows, under several search paths or with a trigger that sets one. Name the schema in table().',
-  )
+  throw refusal(table, 'reads a missing row and changes rows, under several search paths. Name the schema in table().')
 }
 
 async function canCheck(table: BoundTable, batch: Batch): Promise<boolean> {

@@ -12,9 +12,10 @@
  * A *blind* write changes a stored row that the run has not locked. A *time* is the number of writes that the run had made.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, idOf, nameOf } from './declared-table-registry.ts'
 import { leavesRowUnlocked, shapeOf, type Write } from './row-writes.ts'
-import { entryOf, LastUse } from './write-buffer.ts'
+import { LastUse } from './write-buffer.ts'
 
 interface Use {
   /** Includes the key columns. */

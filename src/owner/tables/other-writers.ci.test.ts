@@ -438,8 +438,8 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     const shop = await start('postgres')
     await shop.runExternal(`create schema tenant; create table tenant.plain (like plain including all); create table tenant.child (like child);
       create function set_config(name text) returns text language sql return name;
-      create function use_tenant() returns text language sql return set_config('search_path', 'tenant', true);
-      create function enter() returns trigger language plpgsql as 'begin perform use_tenant(); return new; end';
+      create function use_tenant(name text) returns text language sql return set_config(name, 'tenant', true);
+      create function enter() returns trigger language plpgsql as $$ begin perform use_tenant('search' || '_path'); return new; end $$;
       create trigger enter after insert on child for each row execute function enter()`)
     const enter =
       (id: string): Step =>
@@ -448,10 +448,11 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.batch(enter('a'), ({ plain }) => plain.insert({ id: 'a' }), enter('b'))).toEqual([null, null, null])
     expect(await shop.valuesOf('plain', 'a')).toEqual([0])
     const raise: Step = async (tables) => {
+      const row = await tables.plain.get('c')
       enter('c')(tables, null)
-      tables.plain.update('c', { n: (await tables.plain.get('c'))?.n ?? 0 })
+      tables.plain.update('c', { n: row?.n ?? 0 })
     }
-    expect(await shop.alone(raise)).toEqual([expect.stringContaining('a trigger that sets one')])
+    expect(await shop.alone(raise)).toEqual([expect.stringContaining('under several search paths')])
   })
 
   it("does not overwrite another program's row with a reserved id that it has read as missing", async () => {

@@ -7,11 +7,11 @@
  * counter fills the end of the gap before it reaches the id.
  */
 import type { Row } from '../../databases/contract.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
 import { select, type Write } from './row-writes.ts'
-import { entryOf } from './write-buffer.ts'
 
 /** The size of the first gap, and the number of ids that are checked at the end of every gap. */
 const gapMin = 8

@@ -7,6 +7,7 @@ import type { SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import { CachedTable } from './cached-table.ts'
 import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
@@ -16,7 +17,7 @@ import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
 import { needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
 import { findRowsMax } from './table-handle.ts'
-import { entryOf, WriteLog } from './write-buffer.ts'
+import { WriteLog } from './write-buffer.ts'
 
 /**
  * The maximum number of rows that one segment (a group of table commands that are applied together) may read. A batch

@@ -6,6 +6,7 @@
  */
 import type { Database, Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, idOf, type ForeignKeyLink } from './declared-table-registry.ts'
 import { HiddenChildOrder } from './hidden-children.ts'
 import { isCertain, lockRows, mergeWrites, type WriteShape, sendWrites, type Write } from './row-writes.ts'
@@ -68,15 +69,6 @@ export class WriteLog {
     this.#unlocked.clear()
     for (const { shape, rows } of plan.statements) this.#planned.push(() => sendWrites(shape, rows, shape.table.catalog.hidesChildTables))
   }
-}
-
-export function entryOf<K, V>(map: Map<K, V>, key: K, create: () => V): V {
-  let value = map.get(key)
-  if (value === undefined) {
-    value = create()
-    map.set(key, value)
-  }
-  return value
 }
 
 /** Tracks the last statement that used each row id. A null id stands for an unknown row, so it is treated as equal to every other id. */

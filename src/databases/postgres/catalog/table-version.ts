@@ -7,7 +7,8 @@
 export const familyOf = (oid: string): string =>
   `array(with recursive family (member) as (select ${oid}::oid union select inhrelid from pg_inherits join family on inhparent = member) table family)`
 
-const rowVersions = (catalog: string, condition: string): string => `(select sum(xmin::text::bigint) from ${catalog} where ${condition})`
+export const rowVersions = (catalog: string, condition: string): string =>
+  `(select sum(xmin::text::bigint) from ${catalog} where ${condition})`
 
 /** Covers foreign keys from other tables too, because they add triggers to the referenced table. */
 const ownVersion = (oid: string): string => `concat_ws(' ', ${oid}::oid, (select xmin from pg_class where oid = ${oid}),
@@ -68,7 +69,7 @@ export const versionSql = `case
   else ${ownVersion('t.oid')} end`
 
 const triggersMark = '#'
-const isOnLastingTable = "(select relpersistence from pg_class where oid = tgrelid) <> 't'"
+const isOnLastingTable = "tgrelid not in (select oid from pg_class where relpersistence = 't')"
 
 /**
  * Extends the version of a table whose writes may reach any other table, so that it covers every trigger and function.

@@ -5,7 +5,9 @@
  *
  * This class only decides which statements that takes. The branch adds them to messages that it sends anyway.
  */
+import { versionCheck } from '../../../connections/postgres/errors.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+import { entryOf } from '../../../std/collections/entry-of.ts'
 import { isCatalogQuery, mentionedIn } from '../../sql/table-schema.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
 import { isDescribeQuery } from '../catalog/declared-tables.ts'
@@ -13,7 +15,7 @@ import { cachedPart } from '../system-tables/statements.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
 import { isLockStatement, isSettingStatement, mayChangeSettings } from './setting-statements.ts'
-import type { TriggerSummary } from './trigger-summary.ts'
+import { guardSql, type TriggerFacts, type TriggerSummary } from './trigger-summary.ts'
 
 /** A statement whose result the sender must pass to `onResult`. */
 export interface ObservedStatement extends PipelineStatement {
@@ -54,8 +56,8 @@ export class CommandScope {
   resolution: NameResolution | null = null
   readonly #context: ScopeContext
   #usual: NameResolution | null = null
-  /** The search path of the next statement. A setting statement replaces the object, and its result fills it in. */
-  #path = usualPath
+  /** The search path of the next statement, which a result fills in. Null after a write whose trigger may have changed it. */
+  #path: { schemas: string } | null = usualPath
   readonly #pathsByTable = new Map<string, Set<{ readonly schemas: string }>>()
   /** The number of the scope's setting statements whose effect the server has not reported yet. */
   #unreported = 0
@@ -64,6 +66,13 @@ export class CommandScope {
   #changesSettings = false
   #hasEnded = false
   #beganAtSavepoint = false
+  #hasScopes = false
+  /** True if no check of the declared tables' versions has followed the last write. That check also covers the triggers. */
+  #hasUnverifiedWrite = false
+  #hasUsedCheckedTables = false
+  readonly #usedFacts = new Set<TriggerFacts>()
+  /** The checks of the declared tables' versions that the transaction has sent. */
+  readonly versionChecks = new Set<string>()
 
   constructor(context: ScopeContext) {
     this.#context = context
@@ -77,13 +86,13 @@ export class CommandScope {
   /** See `Batch.searchPathsOf`. */
   searchPathsOf(table: string): string[] {
     const paths = [...(this.#pathsByTable.get(table) ?? [])]
-    if (this.#context.triggers.changesPath && this.#writes.length > 0) paths.push(usualPath, { schemas: 'unknown' })
     return [...new Set(paths.map(({ schemas }) => (schemas === this.#usual?.schemas ? '' : schemas)))]
   }
 
   /** True if the scope wrote a table whose constraints may give another result for several commands than for each command. */
   get wroteCheckedTable(): boolean {
-    const { checkedTables } = this.#context.triggers
+    this.#hasUsedCheckedTables = true
+    const { checkedTables } = this.#useFacts()
     if (checkedTables.length === 0) return false
     return checkedTables.some(mentionedIn(this.#writes.map((call) => (call.method === 'sql' ? call.parts.join(' ') : call.table))))
   }
@@ -95,23 +104,27 @@ export class CommandScope {
     // The summary must not be older than the schema of a declared table, and must be known before the table's first write.
     if (call.method === 'sql' && isDescribeQuery(call.parts[0] ?? '')) {
       triggers.invalidate()
-      return { before, after: [{ ...(triggers.dueQuery as PipelineStatement), onResult: (result) => triggers.update(result) }] }
+      return { before, after: [triggers.query] }
+    }
+    if (call.method === 'sql' && isCatalogQuery(call.parts) && call.parts[0]?.startsWith(versionCheck) === true) {
+      this.versionChecks.add(call.parts[0])
+      this.#hasUnverifiedWrite = false
     }
     if (call.method === 'sql' && (isCatalogQuery(call.parts) || isLockStatement(call.parts))) return { before, after: none }
+    const changesSettings =
+      call.method === 'sql' && ((this.#changesSettings && call.orm?.savepoint === 'rollback') || mayChangeSettings(call.parts))
+    const triggerMayChangePath = writes && triggers.facts.changesSettings
+    if (this.#usual === null && this.#path === usualPath && (changesSettings || triggerMayChangePath))
+      before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usual = nameResolutionOf(result)) })
+    if (call.method !== 'sql') this.#recordPath(call.table, before)
+    if (triggerMayChangePath) this.#path = null
     if (writes) {
       this.#writes.push(call)
-      const query = this.#hasAskedForTriggers ? null : triggers.dueQuery
+      this.#hasUnverifiedWrite = true
+      if (!this.#hasAskedForTriggers && triggers.isDue) before.push(triggers.query)
       this.#hasAskedForTriggers = true
-      if (query !== null) before.push({ ...query, onResult: (result) => triggers.update(result) })
     }
-    if (call.method !== 'sql') {
-      this.#pathsByTable.set(call.table, (this.#pathsByTable.get(call.table) ?? new Set()).add(this.#path))
-      return { before, after: none }
-    }
-    const undoesSettings = this.#changesSettings && call.orm?.savepoint === 'rollback'
-    if (!undoesSettings && !mayChangeSettings(call.parts)) return { before, after: none }
-    if (this.#usual === null && !this.#changesSettings)
-      before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usual = nameResolutionOf(result)) })
+    if (!changesSettings) return { before, after: none }
     this.#changesSettings = true
     const unreported = isSettingStatement(call.parts) ? 1 : 0
     this.#unreported += unreported
@@ -128,7 +141,16 @@ export class CommandScope {
     return { before, after: [{ ...nameResolutionQuery, onResult }] }
   }
 
+  #recordPath(table: string, before: ObservedStatement[]): void {
+    const path = this.#path ?? { schemas: 'unknown' }
+    if (this.#path === null)
+      before.push({ ...nameResolutionQuery, onResult: (result) => (path.schemas = nameResolutionOf(result).schemas) })
+    this.#path = path
+    entryOf(this.#pathsByTable, table, () => new Set()).add(path)
+  }
+
   end(): void {
+    this.#hasScopes = true
     this.#hasEnded = true
     this.resolution = null
   }
@@ -153,6 +175,7 @@ export class CommandScope {
 
   #clear(): void {
     this.#writes = []
+    this.#hasUnverifiedWrite = false
     this.#path = usualPath
     this.#pathsByTable.clear()
     this.#unreported = 0
@@ -175,8 +198,21 @@ export class CommandScope {
     return restore.length === 0 ? none : [checkAll, ...restore]
   }
 
+  /** Returns the guards (`trigger-summary.ts`) for the commit. Call it after `finalParts`. A transaction without scopes needs none. */
+  guards(): readonly PipelineStatement[] {
+    if (!this.#hasScopes) return none
+    const texts = new Set(Array.from(this.#usedFacts, (facts) => guardSql(facts, this.#hasUsedCheckedTables)))
+    return Array.from(texts, (text) => ({ text, values: [], cacheable: true, rows: true }))
+  }
+
+  #useFacts(): TriggerFacts {
+    const { facts } = this.#context.triggers
+    if (this.#hasUnverifiedWrite) this.#usedFacts.add(facts)
+    return facts
+  }
+
   #endingParts(): readonly PipelineStatement[] {
-    const { hasDeferred, hasImmediate } = this.#context.triggers
+    const { hasDeferred, hasImmediate } = this.#useFacts()
     const restore = this.#restoreParts()
     if (this.#writes.length === 0) return restore
     if (hasDeferred) return [checkAll, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])]
@@ -185,8 +221,8 @@ export class CommandScope {
   }
 
   #restoreParts(): readonly PipelineStatement[] {
-    const { triggers, sessionSettings, localSettings } = this.#context
-    const isNeeded = this.#changesSettings || (triggers.changesSettings && this.#writes.length > 0)
+    const { sessionSettings, localSettings } = this.#context
+    const isNeeded = this.#changesSettings || (this.#useFacts().changesSettings && this.#writes.length > 0)
     return isNeeded ? restoreParts(sessionSettings(), localSettings()) : none
   }
 }

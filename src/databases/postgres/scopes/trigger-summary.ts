@@ -1,77 +1,122 @@
 /**
  * Remembers which kinds of triggers a database has, so that the end of a command costs no statement where none can
- * matter. PostgreSQL implements every deferrable constraint as a trigger. The summary is read again together with a
- * write, so a migration is noticed within `maxAgeMs`. Commands with `tables` notice it at once (`catalog/table-version.ts`).
+ * matter. PostgreSQL implements every deferrable constraint as a trigger.
+ *
+ * A migration may outdate these *facts* at any time. So a batch that has relied on them commits with a *guard*: a
+ * statement that fails if the facts miss something. Its error contains the current facts, with which the batch runs again.
  */
+import { versionCheck } from '../../../connections/postgres/errors.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+import type { Row } from '../../contract.ts'
+import { rowVersions } from '../catalog/table-version.ts'
+import { literal } from '../methods/values.ts'
 import { setConfigPattern, settingExpressionsSql, settingSourcePattern } from './setting-statements.ts'
 
+/** The facts are read again after this time, so that a dropped trigger stops costing statements. */
 const maxAgeMs = 5_000
 
-/** A standard SQL body has no `prosrc`, and printing it would lock its tables. Its parsed form lists a constant's bytes. */
-const sourceSql = `case when prosrc <> '' then prosrc when to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} then
-  case when to_jsonb(p) ->> 'prosqlbody' like '%${Buffer.from('search_path').join(' ')}%' then 'set_config search_path' else 'set_config' end end`
+/** A standard SQL body has no `prosrc`, and printing it would lock its tables. */
+const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} else to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} end`
+
+/**
+ * The planner expects an array to have ten elements. With an estimate from the table, it would compile these queries
+ * (`jit`), which takes seconds.
+ */
+const isOwnFunction = 'p.oid = any(array(select oid from pg_proc where oid >= 16384))'
 
 /** Defines `setter`: the user's functions that change a setting, themselves or through other functions. */
-const withSetters = String.raw`with recursive setter (oid, proname, sets_path) as (
-  select oid, proname, source ~* 'search_path|set +(local +)?schema'
-  from (select oid, proname, ${sourceSql} as source from pg_proc p where oid >= 16384 offset 0) as own where source ~* ${settingSourcePattern}
-  union select p.oid, p.proname, sets_path from pg_proc p join setter s on p.oid >= 16384 and case
-    when prosrc = '' then exists (select from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid and refobjid = s.oid)
+const withSetters = String.raw`with recursive own as (
+  select oid, proname, prosrc, ${isSetter} as is_setter,
+    case when prosrc = '' then array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) end as callees
+  from pg_proc p where ${isOwnFunction}
+), setter (oid, proname) as (
+  select oid, proname from own where is_setter
+  union select p.oid, p.proname from own p join setter s on case when prosrc = '' then s.oid = any(callees)
     when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
 
-/** True if a trigger, or a default, check, policy, domain or rule, calls the setter. */
-const isCalledByWrites = `exists (select from pg_depend where refclassid = 'pg_proc'::regclass and refobjid = setter.oid
-  and (classid = any('{pg_trigger,pg_attrdef,pg_constraint,pg_policy,pg_type}'::regclass[])
-    or classid = 'pg_rewrite'::regclass and exists (select from pg_rewrite r where r.oid = objid and ev_type <> '1')))`
+/** The functions that a default, check, policy, domain or rule calls. */
+const calledByExpressions = `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass
+  and (classid = any('{pg_attrdef,pg_constraint,pg_policy,pg_type}'::regclass[])
+    or classid = 'pg_rewrite'::regclass and objid = any(array(select oid from pg_rewrite where ev_type <> '1'))))`
 
-const summaryQuery: PipelineStatement = {
-  text: `select coalesce(bool_or(tginitdeferred), false) as has_deferred,
-  coalesce(bool_or(tgdeferrable and not tginitdeferred), false) as has_immediate,
-  case when bool_or(not tgisinternal) then exists (${withSetters} select from setter)
-    else exists (${withSetters} select from setter where ${isCalledByWrites}) end
-    or exists (${settingExpressionsSql}) as changes_settings,
-  exists (${withSetters} select from setter where sets_path and ${isCalledByWrites}) as changes_path,
-  json_agg((select lower(relname) from pg_class where oid = tgrelid))
-    filter (where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0))::text as checked_tables
-from pg_trigger`,
-  values: [],
-  cacheable: false,
-  rows: true,
+const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
+const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
+  or exists (${settingExpressionsSql}))`
+
+/** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
+const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
+  ${['pg_proc', 'pg_attrdef', 'pg_policy', 'pg_rewrite'].map((catalog) => rowVersions(catalog, 'oid >= 16384')).join()},
+  ${rowVersions('pg_constraint', "contype = 'c'")}, ${rowVersions('pg_type', "oid >= 16384 and typtype = 'd'")})`
+
+const isImmediate = 'tgdeferrable and not tginitdeferred'
+const checkedTablesSql = `(select coalesce(jsonb_agg(distinct lower(relname)), '[]') from pg_class
+  where oid = any(array(select tgrelid from pg_trigger where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0))))`
+
+const factsSql = `select coalesce(bool_or(tginitdeferred), false) as has_deferred, coalesce(bool_or(${isImmediate}), false) as has_immediate,
+  ${changesSettingsSql} as changes_settings, ${settingsVersionSql} as settings_version, ${checkedTablesSql}::text as checked_tables
+from pg_trigger`
+
+export interface TriggerFacts {
+  /** True if a constraint is INITIALLY DEFERRED, or if that is not known yet. */
+  readonly hasDeferred: boolean
+  /** True if a constraint is DEFERRABLE INITIALLY IMMEDIATE, or if that is not known yet. */
+  readonly hasImmediate: boolean
+  /** True if a function changes a setting, and a trigger or a table's expression may call it. */
+  readonly changesSettings: boolean
+  readonly settingsVersion: string
+  /** The tables with a constraint trigger, or with a deferrable unique or exclusion constraint, in lower case. */
+  readonly checkedTables: readonly string[]
+}
+
+/** Builds the guard for these facts. It covers `checkedTables` only on request, because every new table may extend that list. */
+export function guardSql(facts: TriggerFacts, coversCheckedTables: boolean): string {
+  const { hasDeferred, hasImmediate, changesSettings, settingsVersion, checkedTables } = facts
+  const isUnexpected = `${hasDeferred ? 'false' : 'tginitdeferred'} or ${hasImmediate ? 'false' : isImmediate}`
+  const conditions = [`not exists (select from pg_trigger where ${isUnexpected})`]
+  if (coversCheckedTables) conditions.push(`${checkedTablesSql} <@ ${literal(JSON.stringify(checkedTables))}::jsonb`)
+  if (!changesSettings)
+    conditions.push(`case when ${settingsVersionSql} = '${settingsVersion}' then true else not ${changesSettingsSql} end`)
+  return `${versionCheck} ${conditions.join(' and ')} then '1' else (select to_json(facts)::text from (${factsSql}) as facts) end)::int`
 }
 
 export class TriggerSummary {
-  /** True if a constraint is INITIALLY DEFERRED, or if that is not known yet. */
-  hasDeferred = true
-  /** True if a constraint is DEFERRABLE INITIALLY IMMEDIATE, or if that is not known yet. */
-  hasImmediate = true
-  /** True if a function changes a setting, and a trigger or a table's expression may call it. */
-  changesSettings = false
-  /** True if a trigger or a table's expression may set the search path. */
-  changesPath = false
-  /** The tables with a constraint trigger, or with a deferrable unique or exclusion constraint, in lower case. */
-  checkedTables: readonly string[] = []
+  facts: TriggerFacts = { hasDeferred: true, hasImmediate: true, changesSettings: false, settingsVersion: '', checkedTables: [] }
   #readAt = Number.NEGATIVE_INFINITY
 
-  /** Returns the statement whose result must be passed to `update`, or null if the summary is recent. */
-  get dueQuery(): PipelineStatement | null {
-    return performance.now() - this.#readAt < maxAgeMs ? null : summaryQuery
+  /** The statement that reads the facts. Its sender must call `onResult`. */
+  readonly query: PipelineStatement & { onResult(result: Result): void } = {
+    text: factsSql,
+    values: [],
+    cacheable: false,
+    rows: true,
+    onResult: ({ rows: [row] }) => (row === undefined ? undefined : this.#update(row)),
   }
 
-  /** Assumes that every kind of deferrable constraint exists, until the summary has been read again. */
+  get isDue(): boolean {
+    return performance.now() - this.#readAt >= maxAgeMs
+  }
+
+  /** Assumes that every kind of deferrable constraint exists, until the facts have been read again. */
   invalidate(): void {
-    this.hasDeferred = true
-    this.hasImmediate = true
+    this.facts = { ...this.facts, hasDeferred: true, hasImmediate: true }
     this.#readAt = Number.NEGATIVE_INFINITY
   }
 
-  update({ rows: [row] }: Result): void {
-    if (row === undefined) return
-    this.hasDeferred = row['has_deferred'] === true
-    this.hasImmediate = row['has_immediate'] === true
-    this.changesSettings = row['changes_settings'] === true
-    this.changesPath = row['changes_path'] === true
-    this.checkedTables = [...new Set(JSON.parse(String(row['checked_tables'] ?? '[]')) as string[])]
+  /** Adopts the facts from the error of a guard. Another read would miss what the failed batch itself has created. */
+  recordFailure(error: unknown): void {
+    const { code, message = '' } = ((error as Error).cause ?? {}) as { code?: unknown; message?: string }
+    const [json] = (code === '22P02' && /\{"has_deferred":.*\}/s.exec(message)) || []
+    if (json !== undefined) this.#update(JSON.parse(json) as Row)
+  }
+
+  #update(row: Row): void {
+    this.facts = {
+      hasDeferred: row['has_deferred'] === true,
+      hasImmediate: row['has_immediate'] === true,
+      changesSettings: row['changes_settings'] === true,
+      settingsVersion: String(row['settings_version']),
+      checkedTables: JSON.parse(String(row['checked_tables'] ?? '[]')) as string[],
+    }
     this.#readAt = performance.now()
   }
 }

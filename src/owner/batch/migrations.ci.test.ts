@@ -1,0 +1,123 @@
+/** Tests that a migration of PostgreSQL applies to the very next batch, also if that batch has already begun. */
+import { describe, expect, it, vi } from 'vitest'
+import { z } from 'zod'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { openDatabase } from '../../../test/support/tables.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { postgres } from '../../entries/postgres.ts'
+import { accept, command, defineApp, table } from '../../index.ts'
+
+const deferredKey = 'alter table child add foreign key (parent) references parent initially deferred'
+const schema = `create table parent (id int primary key); create table child (id int primary key, parent int);
+  create schema tenant; create table tenant.parent (id int)`
+const trigger = (body: string, kind = 'trigger'): string =>
+  `create function run() returns trigger language plpgsql as $$ begin ${body}; return null; end $$;
+  create ${kind} run after insert on child for each row execute function run()`
+
+async function start(isolation: 'read committed' | 'repeatable read') {
+  let url = ''
+  const { runExternal } = await openDatabase('postgres', schema, 'shop', async (given) => (url = given))
+  const shop = postgres('shop', { url, isolation })
+  const common = { input: z.string(), key: () => 'all', constraints: { '*': 'violation' } }
+  const run = command('run', {
+    ...common,
+    databases: { shop },
+    run: ({ input, databases }) => databases.shop.run({ sql: input, params: [] }).then(() => accept(null)),
+  })
+  const save = command('save', {
+    ...common,
+    databases: { shop },
+    load: async () => null,
+    decide: () => accept(null),
+    async save(_state, accepted, { shop }) {
+      await shop.insertMany(
+        'child',
+        accepted.map(({ input }) => ({ id: Number(input) })),
+      )
+    },
+  })
+  const tables = command('tables', {
+    ...common,
+    tables: { child: table<{ id: number }>(shop, 'child').key('id'), parent: table<{ id: number }>(shop, 'parent').key('id') },
+    async run({ input, tables: { child, parent } }) {
+      const previous = await parent.get(Number(input) - 1)
+      child.insert({ id: Number(input) })
+      return accept(previous?.id ?? null)
+    },
+  })
+  const commands = { run, save, tables }
+  const app = await startForTest(
+    defineApp({ name: 'shop', commands: Object.values(commands), dataDir: temporaryFolder(), retryBaseMs: 1, handlerTimeoutMs: 10_000 }),
+  )
+  async function batch(form: keyof typeof commands, ...inputs: string[]): Promise<unknown[]> {
+    const outcomes = await Promise.all(inputs.map((input) => app.submit(commands[form] as typeof run, input)))
+    return outcomes.map((outcome) => (outcome.status === 'committed' ? outcome.result : outcome.code))
+  }
+  /** Commits the migration while the batch waits for its lock. */
+  async function during(migration: string, ...commands: Parameters<typeof batch>): Promise<unknown[]> {
+    await runExternal(`begin; lock table child in share mode; ${migration}`)
+    const results = batch(...commands)
+    const waiters = 'select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
+    await vi.waitFor(async () => expect(await runExternal(waiters)).not.toEqual([]), { timeout: 20_000, interval: 2 })
+    await runExternal('commit')
+    return results
+  }
+  await batch('tables', '-1')
+  return { batch, during, runExternal }
+}
+
+const missing = serverMissing('postgres')
+describe.skipIf(missing !== null).each(['read committed', 'repeatable read'] as const)(
+  `at %s${skipSuffix(missing)}`,
+  { timeout: 60_000 },
+  (isolation) => {
+    it('checks a new deferred constraint after each SQL command', async () => {
+      const { during } = await start(isolation)
+      expect(await during(deferredKey, 'run', 'insert into child values (1, 1)', 'insert into parent values (1)')).toEqual([
+        'violation',
+        null,
+      ])
+    })
+
+    it.each([
+      ['trigger', trigger("perform set_config('search_path', 'tenant', true)")],
+      ['default', "alter table child alter parent set default length(set_config('search_path', 'tenant', true))"],
+    ])('keeps the setting of a new %s from the next SQL command', async (_, migration) => {
+      const { during, runExternal } = await start(isolation)
+      await during(migration, 'run', 'insert into child values (1)', 'insert into parent values (1)')
+      expect(await runExternal('table public.parent')).toEqual([{ id: 1 }])
+    })
+
+    it('runs a new constraint trigger after each `save`', async () => {
+      const { during } = await start(isolation)
+      const migration = trigger(
+        "if (select sum(id) from child) < -1 then raise check_violation using constraint = 'covered'; end if",
+        'constraint trigger',
+      )
+      expect(await during(migration, 'save', '-5', '9')).toEqual(['violation', null])
+    })
+
+    it('shows a command with tables what a new trigger has written', async () => {
+      const { during } = await start(isolation)
+      expect(await during(trigger('insert into parent values (new.id)'), 'tables', '1', '2')).toEqual([null, 1])
+    })
+
+    it('does not run a batch again for a migration that changes no fact about triggers', async () => {
+      const { during } = await start(isolation)
+      const retries = collectEvents('headrace:retry')
+      const migration = 'create table other (n int default 0 check (n < 9))'
+      expect([await during(migration, 'run', 'insert into child values (1)'), retries]).toEqual([[null], []])
+    })
+
+    it('commits a command that adds the first deferred constraint itself', async () => {
+      const { batch, runExternal } = await start(isolation)
+      await runExternal(`create function migrate() returns void language sql as '${deferredKey}'`)
+      expect(await batch('run', 'select migrate()', 'insert into child values (1, 1)', 'insert into parent values (1)')).toEqual([
+        null,
+        'violation',
+        null,
+      ])
+    })
+  },
+)
