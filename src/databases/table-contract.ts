@@ -125,7 +125,8 @@ export interface TableSchema {
   readonly cascades: 'parent' | 'child' | null
   /**
    * Set if a write may be checked only at the commit. 'keys' stands for foreign keys from or to the table, and for
-   * unique and exclusion constraints. 'triggers' stands for constraint triggers, which may check anything.
+   * unique and exclusion constraints. 'triggers' stands for constraint triggers, which may check anything, and for
+   * ordinary triggers that may write a table with a deferred constraint.
    */
   readonly deferred?: 'keys' | 'triggers' | null
   /** False if the account may not lock the table's rows. */

@@ -7,8 +7,10 @@ import { type Engine, openDatabase, type Step, startSteps } from '../support/tab
 interface CatalogCase {
   /** The statements that create the table `a`, and optionally the table `b`. Both tables have the key column `id`. */
   readonly statements: readonly string[]
-  /** True if the tables are declared with an empty `triggersSet`, which keeps a partitioned table batched. */
+  /** True if the tables are declared with `triggersSet`, which keeps a partitioned table batched. */
   readonly staysBatched?: boolean
+  /** Default: no columns. */
+  readonly triggersSet?: readonly string[]
   /** The statements that another program runs after the app has used the tables. */
   readonly migration?: readonly string[]
   /** True if the app runs under a role to which row-level security applies. */
@@ -69,6 +71,19 @@ const repairedCascade: CatalogCase = {
   outcomes: ['violation', null],
 }
 
+const deferredChild = (name: string): string =>
+  `create table ${name} (id integer primary key, n integer references b deferrable initially deferred)`
+/** A trigger on `a` refers to the row 7 of `b`, which only a later command inserts. */
+const repairedTrigger = {
+  staysBatched: true,
+  steps: [write('a', 'insert', { id: 7, n: null }), write('b', 'insert', { id: 7 })],
+  outcomes: ['violation', null],
+}
+const beforeInsert = (body: string): string[] => [
+  `create function refer() returns trigger language plpgsql as $$ begin ${body}; return new; end $$`,
+  'create trigger refer before insert on a for each row execute function refer()',
+]
+
 const indexed = ['create table a (id integer primary key, n integer, key (n))', 'insert into a values (1, 1), (2, 2)']
 /** A migration that adds the table `c`, which the app does not declare. */
 const undeclared = (row: string, ...foreignKeys: string[]): string[] => [
@@ -79,6 +94,15 @@ const otherParent = [plain('b'), 'insert into b values (1, 1)']
 
 const cases: Record<Engine, Record<string, CatalogCase>> = {
   sqlite: {
+    'a trigger that reaches a deferred foreign key': {
+      statements: [
+        plain('a'),
+        plain('b'),
+        deferredChild('c'),
+        'create trigger refer after insert on a begin insert into c values (1, new.id); end',
+      ],
+      ...repairedTrigger,
+    },
     'a deferred foreign key that cascades': repairedCascade,
     'an index on an operator that may fail': {
       statements: [
@@ -91,6 +115,25 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
     },
   },
   postgres: {
+    'a trigger that reaches a deferred foreign key': {
+      statements: [plain('a'), plain('b'), deferredChild('c'), ...beforeInsert('insert into c values (1, new.id)')],
+      ...repairedTrigger,
+    },
+    'a trigger that reaches a deferred foreign key through a function': {
+      statements: [
+        plain('a'),
+        plain('b'),
+        deferredChild('c'),
+        'create function note(id integer) returns integer language sql as $$ insert into c values (1, id) returning n $$',
+        ...beforeInsert('perform note(new.id)'),
+      ],
+      ...repairedTrigger,
+    },
+    'a trigger that sets a deferred foreign key': {
+      statements: [plain('b'), deferredChild('a'), ...beforeInsert('new.n = new.id')],
+      triggersSet: ['n'],
+      ...repairedTrigger,
+    },
     'a deferred foreign key that cascades': repairedCascade,
     'a deferred trigger that writes': {
       statements: [plain('a'), plain('b'), 'insert into a values (1, 1)', ...deferredTrigger],
@@ -274,7 +317,7 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
 
 export function describeCatalogFacts(engine: Engine): void {
   it.each(Object.entries(cases[engine]))('knows the effect of %s', async (_, each) => {
-    const { statements, staysBatched, isRestricted, migration, steps, outcomes } = each
+    const { statements, staysBatched, triggersSet = [], isRestricted, migration, steps, outcomes } = each
     const { handle, runExternal } = await openDatabase(engine, 'create table if not exists unused (n integer)')
     if (isRestricted === true)
       await runExternal(`do $$ begin
@@ -282,7 +325,7 @@ export function describeCatalogFacts(engine: Engine): void {
       end $$`)
     for (const statement of statements) await runExternal(statement)
     const names = ['a', 'b'].filter((name) => statements.some((statement) => statement.startsWith(`create table ${name} `)))
-    const options = staysBatched === true ? { triggersSet: [] } : {}
+    const options = staysBatched === true ? { triggersSet } : {}
     const tables = Object.fromEntries(names.map((name) => [name, table<Row>(handle, name, options).key('id')]))
     const shop = await startSteps(tables, { constraints: { '*': 'violation' } })
     if (migration !== undefined) {

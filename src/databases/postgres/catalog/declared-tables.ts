@@ -26,6 +26,16 @@ const alwaysIdentity = 'always identity'
 const callsOwnFunction = (objects: string): string =>
   `exists (select from pg_proc where oid = any(${ownFunctionsOf(objects)}) and provolatile <> 'i')`
 
+/** True unless the source of the function `f` shows that it writes no row. The extension `moddatetime` only sets a column. */
+const functionMayWrite = String.raw`case (select lanname from pg_language where oid = f.prolang)
+  when 'plpgsql' then f.prosrc ~* '\m(insert|update|delete|merge|execute|call)\M(?!'')'
+    or exists (select from pg_proc g where g.oid >= 16384 and g.prorettype <> 'trigger'::regtype and strpos(lower(f.prosrc), lower(g.proname)) > 0)
+  else f.oid >= 16384 and f.prosrc <> 'moddatetime' end`
+
+/** True if a write to the table `t` may run statements that write other rows. */
+const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}`)}
+  or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal and ${functionMayWrite}))`
+
 /** The bits of `pg_trigger.tgtype` that identify a statement-level UPDATE trigger. */
 const updateTrigger = 16
 const rowOrUpdateTrigger = 17
@@ -72,8 +82,9 @@ const describeQuery = (
       and not exists (select from pg_publication_rel r where prrelid = t.oid and coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') is not null)),
   'isLockable', has_any_column_privilege(t.oid, 'update'),
   'cascades', exists (select from pg_constraint where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
-  'deferred', (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
-    where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')),
+  'deferred', case when exists (select from pg_trigger where tginitdeferred) and ${writesOtherRows} then 'triggers'
+    else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
+      where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),

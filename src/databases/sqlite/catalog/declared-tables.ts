@@ -25,8 +25,8 @@ export const tableCatalog: TableCatalog = {
       database.sql`select 1 from sqlite_master, pragma_foreign_key_list(sqlite_master.name) link
         where type = 'table' and link."table" = ${name} collate nocase
           and (on_delete not in ('NO ACTION', 'RESTRICT') or on_update not in ('NO ACTION', 'RESTRICT'))`,
-      database.sql`select 1 from sqlite_master as t, pragma_foreign_key_list(t.name) link
-        where type = 'table' and sql like '%initially%deferred%' and ${name} collate nocase in (t.name, link."table")`,
+      database.sql`select distinct ${name} collate nocase in (t.name, link."table") as is_own
+        from sqlite_master as t, pragma_foreign_key_list(t.name) link where type = 'table' and sql like '%initially%deferred%'`,
     ])
     if (columns.length === 0) return null
     const sqlOf = (type: string): string[] => objects.filter((each) => each['type'] === type).map(({ sql }) => String(sql))
@@ -82,7 +82,8 @@ export const tableCatalog: TableCatalog = {
       foreignKeys,
       sideEffects: sideEffectsOf(objects, create, definitions),
       cascades: cascading.length > 0 ? 'parent' : null,
-      deferred: deferred.length > 0 ? 'keys' : null,
+      deferred:
+        deferred.length > 0 && sqlOf('trigger').length > 0 ? 'triggers' : deferred.some(({ is_own }) => is_own === 1) ? 'keys' : null,
       timeDefaults: guardedByChecks(
         columnMetadata.flatMap((each) => timeDefaultsOf(each.name, each.defaultSql)),
         checks,
