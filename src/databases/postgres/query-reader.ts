@@ -21,7 +21,7 @@ import type { DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
 import { PostgresSnapshot } from './query-snapshot.ts'
 import { catalogFor, nameResolutionOf, nameResolutionQuery } from './scopes/name-resolution.ts'
-import { QueryScope, type QueryScopeContext, type QuerySettings, type ScopedResult } from './scopes/query-scope.ts'
+import { QueryScope, type QueryScopeContext, type ScopedResult } from './scopes/query-scope.ts'
 import { SettingFunctions } from './scopes/setting-functions.ts'
 import { uncachedPart } from './system-tables/statements.ts'
 
@@ -40,6 +40,7 @@ export interface PostgresReader {
 }
 
 type CallResult = Row[] | number
+type ScopedRead = Parameters<QueryScopeContext['readWith']>
 
 const rollback: PipelineStatement = { ...uncachedPart('rollback'), isAuxiliary: true }
 
@@ -89,26 +90,31 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   const read = async (call: MethodCall): Promise<CallResult> => (await tryToRead(call)) ?? read(call)
 
   /** Runs one read after the statements of `settings`, in a transaction that is rolled back. Returns null like `send`. */
-  async function sendWith(connection: PostgresConnection, settings: QuerySettings, call: MethodCall): Promise<ScopedResult | null> {
+  async function sendWith(connection: PostgresConnection, ...[settings, call, probe]: ScopedRead): Promise<ScopedResult | null> {
     const preamble = [...['begin read only', ...settingsFor(connection)].map(uncachedPart), ...settings.statements]
     // The metadata of a table must be read under the settings, so they cannot be in the same message as the statement.
     const isRaw = call.method === 'sql'
     if (!isRaw && (await connection.read(preamble, 'read', deadlineMs)) === null) return null
     const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalogFor(catalog, settings.resolution), connection)
     const statement = { text, values, cacheable: false, rows, inOriginalZone }
-    const parts = [statement, nameResolutionQuery, rollback]
+    const parts = [statement, nameResolutionQuery, ...(probe ? [probe] : []), rollback]
     const results = await (isRaw
       ? connection.read([...preamble, ...parts], 'read', deadlineMs)
       : connection.sendPipeline(parts, 'read', deadlineMs))
     if (results === null) return null
-    const [result = noResult, resolution = noResult] = results.slice(-parts.length)
-    return { result: read(result), settings: { statements: [...settings.statements, statement], resolution: nameResolutionOf(resolution) } }
+    const [result = noResult, resolution = noResult, probed = noResult] = results.slice(-parts.length)
+    const isOutdated = probed.rows[0]?.['is_current'] === false
+    return {
+      result: read(result),
+      isOutdated,
+      settings: { statements: [...settings.statements, statement], resolution: nameResolutionOf(resolution) },
+    }
   }
 
-  async function tryToReadWith(settings: QuerySettings, call: MethodCall): Promise<ScopedResult | null> {
+  async function tryToReadWith(...scoped: ScopedRead): Promise<ScopedResult | null> {
     const connection = await connections.acquire()
     try {
-      return await sendWith(connection, settings, call)
+      return await sendWith(connection, ...scoped)
     } catch (error) {
       await connection.rollBack(deadlineMs)
       return throwReadError(error)
@@ -117,8 +123,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     }
   }
 
-  const readWith = async (settings: QuerySettings, call: MethodCall): Promise<ScopedResult> =>
-    (await tryToReadWith(settings, call)) ?? readWith(settings, call)
+  const readWith = async (...scoped: ScopedRead): Promise<ScopedResult> => (await tryToReadWith(...scoped)) ?? readWith(...scoped)
 
   async function withRetry<T>(call: MethodCall, cache: TableMetadataCache, attempt: () => Promise<T>): Promise<T> {
     try {
@@ -140,7 +145,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
       }
     }),
     read: (call) => withRetry(call, catalog, () => read(call)),
-    readWith: (settings, call) => withRetry(call, catalogFor(catalog, settings.resolution), () => readWith(settings, call)),
+    readWith: (settings, call, probe) => withRetry(call, catalogFor(catalog, settings.resolution), () => readWith(settings, call, probe)),
   }
 
   function openScope(): ReadScope {

@@ -1,4 +1,4 @@
-/** Tests that a migration of PostgreSQL applies to the very next batch, also if that batch has already begun. */
+/** Tests that a migration of PostgreSQL applies to the very next batch or query, also if that batch has already begun. */
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -6,7 +6,7 @@ import { collectEvents, startForTest, temporaryFolder } from '../../../test/supp
 import { openDatabase } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
+import { accept, command, defineApp, query, table } from '../../index.ts'
 
 const deferredKey = 'alter table child add foreign key (parent) references parent initially deferred'
 const schema = `create table parent (id int primary key); create table child (id int primary key, parent int);
@@ -46,9 +46,24 @@ async function start(isolation: 'read committed' | 'repeatable read') {
       return accept(previous?.id ?? null)
     },
   })
+  const tenant = query('tenant', {
+    input: z.int(),
+    databases: { shop },
+    async load(_, { shop }) {
+      await shop.sql`select enter()`
+      return (await shop.sql`select coalesce(current_setting('app.tenant', true), '') as tenant`)[0]?.['tenant']
+    },
+  })
   const commands = { run, save, tables }
   const app = await startForTest(
-    defineApp({ name: 'shop', commands: Object.values(commands), dataDir: temporaryFolder(), retryBaseMs: 1, handlerTimeoutMs: 10_000 }),
+    defineApp({
+      name: 'shop',
+      commands: Object.values(commands),
+      queries: [tenant],
+      dataDir: temporaryFolder(),
+      retryBaseMs: 1,
+      handlerTimeoutMs: 10_000,
+    }),
   )
   async function batch(form: keyof typeof commands, ...inputs: string[]): Promise<unknown[]> {
     const outcomes = await Promise.all(inputs.map((input) => app.submit(commands[form] as typeof run, input)))
@@ -64,7 +79,7 @@ async function start(isolation: 'read committed' | 'repeatable read') {
     return results
   }
   await batch('tables', '-1')
-  return { batch, during, runExternal }
+  return { batch, during, runExternal, readTenant: (input: number) => app.query(tenant, input) }
 }
 
 const missing = serverMissing('postgres')
@@ -119,5 +134,22 @@ describe.skipIf(missing !== null).each(['read committed', 'repeatable read'] as 
         null,
       ])
     })
+  },
+)
+
+it.skipIf(missing !== null)(
+  `a query does not lose the setting of a function that was just replaced${skipSuffix(missing)}`,
+  { timeout: 60_000 },
+  async () => {
+    const { runExternal, readTenant } = await start('read committed')
+    const define = (name: string, value: string) =>
+      runExternal(`create or replace function ${name}() returns text language sql as $$ select ${value} $$`)
+    await define('log_in', "'ann'")
+    await define('enter', 'log_in()')
+    expect(await readTenant(1)).toBe('')
+    await define('log_in', "'bob'")
+    expect(await readTenant(2)).toBe('')
+    await define('log_in', "set_config('app.tenant', 'ann', true)")
+    expect(await readTenant(3).catch((error) => (error.code === 'sql-conflict' ? readTenant(4) : error))).toBe('ann')
   },
 )

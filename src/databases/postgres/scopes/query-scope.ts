@@ -5,6 +5,7 @@
  * A read waits only for the earlier statements that can change a setting. All other reads run in parallel.
  */
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
 import type { NameResolution } from './name-resolution.ts'
@@ -22,13 +23,15 @@ export interface ScopedResult {
   readonly result: Row[] | number
   /** The settings that apply to later reads if this read has changed a setting. */
   readonly settings: QuerySettings
+  /** True if the probe (`setting-functions.ts`) has found a migration. */
+  readonly isOutdated: boolean
 }
 
 export interface QueryScopeContext {
   readonly functions: SettingFunctions
   readonly read: (call: MethodCall) => Promise<Row[] | number>
   /** Runs a read under the given settings, and undoes all settings afterwards. */
-  readonly readWith: (settings: QuerySettings, call: MethodCall) => Promise<ScopedResult>
+  readonly readWith: (settings: QuerySettings, call: MethodCall, probe?: PipelineStatement | null) => Promise<ScopedResult>
 }
 
 const noSettings: QuerySettings = { statements: [], resolution: null }
@@ -53,12 +56,17 @@ export class QueryScope {
     const { functions, readWith } = this.#context
     const before = this.#settings ?? Promise.resolve(noSettings)
     const names = calledFunctions(parts)
-    const isRecorded = isSettingStatement(parts) ? Promise.resolve(true) : functions.includesAny(names)
+    const verdict = isSettingStatement(parts) ? Promise.resolve({ changesSettings: true, probe: null }) : functions.verdictOn(names)
     // Even a read that is not recorded is rolled back, so an outdated lookup cannot leave a setting in the session.
-    const running = Promise.all([before, isRecorded]).then(([settings]) => readWith(settings, call))
-    this.#settings = isRecorded.then(async (records) => (records ? (await running).settings : before)).catch(() => before)
+    const running = Promise.all([before, verdict]).then(([settings, { probe }]) => readWith(settings, call, probe))
+    this.#settings = verdict.then(async ({ changesSettings }) => (changesSettings ? (await running).settings : before)).catch(() => before)
     try {
-      return (await running).result
+      const { result, isOutdated } = await running
+      if (!isOutdated) return result
+      functions.invalidate(names)
+      if (!(await functions.verdictOn(names)).changesSettings) return result
+      // The query's later reads may have started already, without the setting.
+      throw new HeadraceError('sql-conflict', `A migration has just made ${names.join(' or ')} change a setting. Try again.`)
     } catch (error) {
       functions.invalidate(names)
       throw error
