@@ -64,6 +64,8 @@ export interface ConnectionState {
   /** True if the session has `sql_safe_updates` on. */
   safeUpdates: boolean
   readOnly: boolean
+  /** The session's access mode before Headrace changed it. Null until the first change. */
+  originalAccessMode: 'read only' | 'read write' | null
   lockWaitS: number | null
   /**
    * The deployment that this session works for. The session advertises it by holding a named lock, which other sessions

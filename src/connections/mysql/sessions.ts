@@ -63,6 +63,9 @@ export const inUtf8mb4 = `session character_set_client = utf8mb4, session charac
 const originalSettingsSql = `select @@sql_mode as modes, @@max_allowed_packet as packet, @@sql_safe_updates as safe,
   @@time_zone as zone, @@system_time_zone as systemZone`
 
+/** MySQL 8 has only the first name, and MariaDB before 11.1 has only the second. */
+const readOnlyVariableSql = "show session variables where variable_name in ('transaction_read_only', 'tx_read_only')"
+
 function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string {
   const preservedModes = [...syntaxModes, ...refusingModes].filter((mode) => sqlMode.has(mode))
   // `mysql2` always enables IGNORE_SPACE, which turns function names into reserved words. Keep that mode only if the server is in
@@ -277,6 +280,7 @@ export class MysqlSessions implements ConnectionHost {
       packetBytesMax: Number.POSITIVE_INFINITY,
       safeUpdates: false,
       readOnly: false,
+      originalAccessMode: null,
       lockWaitS: null,
       owner: null,
       sessionLockName: null,
@@ -334,8 +338,10 @@ export class MysqlSessions implements ConnectionHost {
       state.branchIdleS = branchIdleS
     }
     if (state.readOnly !== readOnly) {
+      state.originalAccessMode ??= rowsOf((await run(readOnlyVariableSql))[0])[0]?.['Value'] === 'ON' ? 'read only' : 'read write'
       // A read-only session serves queries, and the reads of a query's transaction must see one snapshot.
-      await run(`set session transaction isolation level ${readOnly ? 'repeatable read, read only' : 'read committed, read write'}`)
+      const mode = readOnly ? 'repeatable read, read only' : `read committed, ${state.originalAccessMode}`
+      await run(`set session transaction isolation level ${mode}`)
       state.readOnly = readOnly
     }
   }

@@ -841,6 +841,19 @@ describe.skipIf(missing !== null)(`the pitfalls of MariaDB${missing === null ? '
     await add(one, newId())
   })
 
+  it('a session that is read-only by default stays read-only after a query, and is then discarded', async () => {
+    const pool = mysql2.createPool({ uri: `mysql://root@127.0.0.1:${server.port}/test`, connectionLimit: 3 })
+    onTestFinished(() => pool.end())
+    await withDefaults({ [`${transaction}_read_only`]: 1 })
+    const one = await open({ url: undefined, pool })
+    await one.reader.sql`select 1`
+    const refused = await begin(one)
+    const insert = refused.database.insertMany('item', [{ id: newId(), n: 1 }])
+    expect(await thenAbort(refused, insert).catch(readOnlyDatabase)).toBe('wallet')
+    await admin.query(`set global ${transaction}_read_only = 0`)
+    await add(one, newId())
+  })
+
   it('a branch is not committed if its signal aborts between its last call and its commit', async () => {
     const one = await open()
     const [id, controller] = [newId(), new AbortController()]
