@@ -18,6 +18,7 @@ import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, mysqlError } from './errors.ts'
 import { refuseLookalike } from './lookalikes.ts'
 import { rowsOf } from './results.ts'
+import { recordTriggerGrants, reloadPrivileges, roleColumn } from './trigger-privilege.ts'
 import { type ConnectionState, Connection, type ConnectionHost, utcZone } from './connection.ts'
 
 /**
@@ -61,7 +62,7 @@ export const inUtf8mb4 = `session character_set_client = utf8mb4, session charac
   session collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')`
 
 const originalSettingsSql = `select @@sql_mode as modes, @@max_allowed_packet as packet, @@sql_safe_updates as safe,
-  @@time_zone as zone, @@system_time_zone as systemZone`
+  @@time_zone as zone, @@system_time_zone as systemZone ${roleColumn}`
 
 /** MySQL 8 has only the first name, and MariaDB before 11.1 has only the second. */
 const readOnlyVariableSql = "show session variables where variable_name in ('transaction_read_only', 'tx_read_only')"
@@ -297,7 +298,9 @@ export class MysqlSessions implements ConnectionHost {
   ): Promise<void> {
     const { state } = connection
     const run = (text: string) => connection.run(text, { timeoutMs, shape: text, interruptible: false })
-    if (state.idleS === null) {
+    const isNew = state.idleS === null
+    let role: unknown
+    if (isNew) {
       refuseLookalike(coreOf(connection.client), this.context)
       state.trustedUntil = performance.now() + readOnlyCheckIntervalMs
       const mark = `headrace ${randomUUID()}`
@@ -319,15 +322,17 @@ export class MysqlSessions implements ConnectionHost {
       state.originalZone = (zone === 'SYSTEM' ? settings?.['systemZone'] : zone) === 'UTC' ? utcZone : zone
       state.packetBytesMax = Number(settings?.['packet'] ?? 1024 ** 2)
       state.safeUpdates = Number(settings?.['safe']) === 1
+      role = settings?.['role']
     }
     if (state.idleS === null || state.idleS < this.#idleS) {
-      await run(sessionSettingsSql(this.#idleS, state.sqlMode))
+      await run(sessionSettingsSql(this.#idleS, state.sqlMode) + (isNew ? `, ${recordTriggerGrants}` : ''))
       if (!state.readOnly) await run('set session transaction isolation level read committed')
       state.idleS = this.#idleS
     }
     // Read the server info even if the session is already configured. In a pool that the user passed in, an earlier participant
     // may have configured the session.
     this.#server ??= await readServerInfo(connection, this.#options.serverInfoColumns, timeoutMs)
+    if (isNew) await reloadPrivileges(connection, role, this.#server.mariadb, run)
     if (state.lockWaitS !== lockWaitS) {
       // MySQL's minimum lock wait is one second. MariaDB accepts 0, which means no waiting.
       await run(`set session innodb_lock_wait_timeout = ${Math.max(lockWaitS, this.#server?.mariadb === true ? 0 : 1)}`)

@@ -1,10 +1,13 @@
 /** Tests table commands on MySQL and MariaDB, whose catalogs cannot tell which foreign keys reference a table. */
+import { createPool } from 'mysql2/promise'
 import { describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, collectEvents } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { Connection } from '../../connections/mysql/connection.ts'
+import { seesTriggersSql } from '../../connections/mysql/trigger-privilege.ts'
 import type { Row } from '../../databases/contract.ts'
+import { runQuery } from '../../databases/sql/table-schema.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { accept, table } from '../../index.ts'
@@ -98,5 +101,44 @@ describe.skipIf(missing !== null)(`tables with hidden children${skipSuffix(missi
     expect(await shop.batch(...steps)).toEqual([null, 7])
     await runExternal(`grant trigger on ${url.username}.* to ${account}`)
     expect(await shop.batch(...steps)).toEqual([null, 7])
+  })
+
+  it.each([
+    ['the schema', 'login'],
+    ['the schema', 'start'],
+    ['the server', 'login'],
+    ['the server', 'start'],
+  ])('misses no trigger when the TRIGGER privilege on %s is granted after the %s', async (scope, moment) => {
+    let url = new URL('mysql://unset')
+    const { runExternal } = await openDatabase('mariadb', tableSql('a'), 'shop', async (given) => {
+      url = new URL(given)
+      return given
+    })
+    const name = url.pathname.slice(1)
+    url.username = name
+    const account = `${name}@'127.0.0.1'`
+    await runExternal(`create user ${account}`)
+    // One case also shows that a session keeps its roles.
+    const writer = scope === 'the schema' && moment === 'login' ? `${name}_writer` : account
+    if (writer !== account) {
+      await runExternal(`create role ${writer}`)
+      await runExternal(`grant ${writer} to ${account}`)
+      await runExternal(`set default role ${writer} /*!80000 to */ /*M! for */ ${account}`)
+    }
+    await runExternal(`grant select, insert, update, delete on ${name}.* to ${writer}`)
+    await runExternal(`/*!80000 grant xa_recover_admin on *.* to ${account} */`)
+    await runExternal('create trigger fixed before update on a for each row set new.n = 7')
+    const pool = createPool({ uri: url.href, connectionLimit: 3 })
+    afterTest(() => pool.end())
+    const grant = () => runExternal(`grant trigger on ${scope === 'the schema' ? name : '*'}.* to ${account}`)
+    for (const session of await Promise.all([1, 2, 3].map(() => pool.getConnection()))) session.release()
+    if (moment === 'login') await grant()
+    const shop = await startSteps({ a: table<Row>(mysql('shop', { pool }), 'a').key('id') })
+    if (moment === 'start') await grant()
+    const steps: Step[] = [({ a }) => a.update(1, { n: 5 }), async ({ a }) => accept((await a.get(1)).n)]
+    expect(await shop.batch(async ({ a }) => void (await a.get(1)), ...steps)).toEqual([null, null, 7])
+    const isTrusted: Step = async (_, { databases: { database } }) =>
+      accept((await runQuery(database, `select ${seesTriggersSql('database()', 'false')} as sees`))[0]?.['sees'])
+    if (moment === 'login') expect(await shop.alone(isTrusted)).toEqual([1])
   })
 })

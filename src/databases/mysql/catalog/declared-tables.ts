@@ -13,7 +13,8 @@ import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { linesOf, namesIn, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
-import { seesTriggersSql, type TableCondition, triggerExistsSql } from './triggers.ts'
+import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import { type TableCondition, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, keySignatureOf, quoted } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
 
@@ -33,7 +34,7 @@ const tableCondition = (name: string, schemaColumn = 'table_schema', tableColumn
 /** Returns an SQL expression for whether the table has triggers: 'yes', 'no' or 'unknown'. */
 function triggersSql(name: string): string {
   const isTable: TableCondition = (...columns) => tableCondition(name, ...columns)
-  return `case when ${triggerExistsSql(isTable)} then 'yes' when ${seesTriggersSql(isTable, schemaSql(name))} then 'no' else 'unknown' end`
+  return `case when ${triggerExistsSql(isTable)} then 'yes' when ${seesTriggersSql(schemaSql(name), tableCondition(name))} then 'no' else 'unknown' end`
 }
 
 const tableQuery = (name: string): string =>
@@ -54,10 +55,13 @@ from information_schema.columns where ${tableCondition(name)} order by ordinal_p
 const versionOf = (definition: string | null, triggers: unknown): string => `${textOf(triggers)} ${definition}`
 
 /**
- * The identities of the tables on which the account has lacked the TRIGGER privilege. After a grant on the schema, MySQL
- * lists the privilege at once, but keeps hiding triggers from the sessions that are already open.
+ * The sessions of one pool may differ in whether they see triggers. So a description that allows for triggers stays valid
+ * in a session that cannot see them, and a description by such a session stays valid in all others.
  */
-const lackedPrivilege = new Set<string>()
+function isCurrent(version: string, definition: string | null, triggers: unknown): boolean {
+  const valid = textOf(triggers) === 'unknown' ? ['unknown', 'yes'] : ['unknown', triggers]
+  return valid.some((each) => version === versionOf(definition, each))
+}
 
 export const tableCatalog: TableCatalog = {
   hidesChildTables: true,
@@ -75,7 +79,6 @@ export const tableCatalog: TableCatalog = {
     const foreignKeyLines = lines.filter((line) => /^CONSTRAINT (`[^`]*`)+ FOREIGN KEY/.test(line))
     const schemaName = textOf(table['schema_name'])
     const identity = `${schemaName}.${textOf(table['name'])}`
-    if (textOf(table['has_triggers']) === 'unknown') lackedPrivilege.add(identity)
     const foreignKeys = foreignKeyLines.map((line) => foreignKeyOf(line, schemaName))
     const columnMetadata = columns.map((column) => {
       const extra = textOf(column['extra'])
@@ -106,7 +109,7 @@ export const tableCatalog: TableCatalog = {
       primaryKey: primaryKeyOf(lines),
       uniqueKeys: uniqueKeysOf(lines),
       foreignKeys,
-      sideEffects: sideEffectsOf(table, identity),
+      sideEffects: sideEffectsOf(table),
       cascades: foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line)) ? 'child' : null,
       timeDefaults: guardedByChecks(
         columnMetadata.flatMap((each, index) => timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql)),
@@ -126,7 +129,7 @@ export const tableCatalog: TableCatalog = {
       ...tables.map(({ name }) => runQuery(database, definitionQuery(name))),
     ])
     const changed = tables.find(
-      ({ version }, index) => version !== versionOf(definitionOf(definitions[index] ?? []), triggers?.[`t${index}`]),
+      ({ version }, index) => !isCurrent(version, definitionOf(definitions[index] ?? []), triggers?.[`t${index}`]),
     )
     if (changed !== undefined) throw tableChangedError(changed.name)
     return clockIn(triggers)
@@ -151,10 +154,10 @@ function foreignKeyOf(line: string, schemaName: string): ForeignKey {
   return / ON UPDATE (CASCADE|SET)/.test(line) ? { ...key, updatedBy: path.join('.') } : key
 }
 
-function sideEffectsOf({ has_triggers, kind }: Row, identity: string): string | null {
+function sideEffectsOf({ has_triggers, kind }: Row): string | null {
   if (textOf(has_triggers) === 'yes') return 'has triggers'
   if (textOf(kind) !== 'BASE TABLE') return 'is a view or a system-versioned table'
-  return lackedPrivilege.has(identity) ? 'may have triggers, which an account without the TRIGGER privilege cannot see' : null
+  return textOf(has_triggers) === 'unknown' ? 'may have triggers, which an account without the TRIGGER privilege cannot see' : null
 }
 
 const integerBits: Readonly<Record<string, number>> = { tinyint: 8, smallint: 16, mediumint: 24, int: 32, bigint: 64 }

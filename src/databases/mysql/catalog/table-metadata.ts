@@ -19,7 +19,8 @@ import { rowsOf } from '../../../connections/mysql/results.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { mentionedIn, tableChangedError } from '../../sql/table-schema.ts'
 import { constraintsOf, linesOf, overlapKeyPattern, primaryKeyOf, type RowConstraint, rowEndOf, uniqueKeysOf } from './definition.ts'
-import { assignmentTargetsIn, beforeInsertTriggersQuery, seesTriggersSql, type TableCondition, triggerExistsSql } from './triggers.ts'
+import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import { assignmentTargetsIn, beforeInsertTriggersQuery, type TableCondition, triggerExistsSql } from './triggers.ts'
 import { Charsets } from '../methods/charsets.ts'
 import { type Column, isLossyFloat, kindOf } from '../methods/columns.ts'
 import type { Quote } from '../methods/values.ts'
@@ -90,7 +91,7 @@ export class TableMetadataCache {
     // and compared with this one. That detects any change made during the metadata queries below.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
     const [table] = await query(
-      `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${triggerExistsSql(isTable, 'INSERT')} as has_insert_trigger, ${seesTriggersSql(isTable, 't.table_schema')} as sees_triggers from information_schema.tables t where ${where}`,
+      `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${triggerExistsSql(isTable, 'INSERT')} as has_insert_trigger, ${seesTriggersSql('t.table_schema', where)} as sees_triggers from information_schema.tables t where ${where}`,
     )
     if (table === undefined && definition === null)
       throw new HeadraceError('sql-failed', `MySQL '${this.#database}' has no table '${name}'.`)

@@ -1,4 +1,4 @@
-/** Finds out which triggers a table has, which columns they may set, and whether the account could see them. */
+/** Finds out which triggers a table has, and which columns they may set. */
 
 /** Returns an SQL condition that selects one table in a view of information_schema, given the names of the view's columns. */
 export type TableCondition = (schemaColumn: string, tableColumn: string) => string
@@ -21,17 +21,3 @@ const assignment = new RegExp(`(?:\\bset|,)${spaceOrComments}${newColumn}=|${new
  * arguments. Strings are searched too, because a needless match only costs round trips, and a missed one can lose a row.
  */
 export const assignmentTargetsIn = (body: string): string[] => body.match(assignment) ?? []
-
-const triggerGrantedSql = `privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user()`
-
-/**
- * Returns an SQL condition that is true if the account has the TRIGGER privilege, without which the server hides
- * triggers. `schema` is an SQL expression for the table's schema. The condition misses a privilege that is granted
- * through a role, because the privilege views omit such grants.
- */
-export const seesTriggersSql = (
-  isTable: TableCondition,
-  schema: string,
-): string => `exists (select 1 from information_schema.user_privileges where ${triggerGrantedSql})
-    or exists (select 1 from information_schema.schema_privileges where ${triggerGrantedSql} and ${schema} like table_schema)
-    or exists (select 1 from information_schema.table_privileges where ${triggerGrantedSql} and ${isTable('table_schema', 'table_name')})`
