@@ -70,7 +70,7 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       if (HeadraceError.is(error) && error.code === 'handler-timeout')
         throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new CommandsFailed([{ command, error }])
       const violation = violationOf(batch.failure)
-      if (violation !== null && error !== runAgain && readsSnapshot(command)) throw error
+      if (violation !== null && readsSnapshot(command)) throw error
       const mustWait = error === runLater || isRowLocked(batch.failure)
       await batch.rollbackToSavepoint()
       discardResult(attempt, command)
