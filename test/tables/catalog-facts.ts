@@ -79,9 +79,9 @@ const repairedTrigger = {
   steps: [write('a', 'insert', { id: 7, n: null }), write('b', 'insert', { id: 7 })],
   outcomes: ['violation', null],
 }
-const beforeInsert = (body: string): string[] => [
+const beforeWrite = (body: string): string[] => [
   `create function refer() returns trigger language plpgsql as $$ begin ${body}; return new; end $$`,
-  'create trigger refer before insert on a for each row execute function refer()',
+  'create trigger refer before insert or update on a for each row execute function refer()',
 ]
 
 const indexed = ['create table a (id integer primary key, n integer, key (n))', 'insert into a values (1, 1), (2, 2)']
@@ -116,7 +116,7 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
   },
   postgres: {
     'a trigger that reaches a deferred foreign key': {
-      statements: [plain('a'), plain('b'), deferredChild('c'), ...beforeInsert('insert into c values (1, new.id)')],
+      statements: [plain('a'), plain('b'), deferredChild('c'), ...beforeWrite('insert into c values (1, new.id)')],
       ...repairedTrigger,
     },
     'a trigger that reaches a deferred foreign key through a function': {
@@ -125,14 +125,33 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
         plain('b'),
         deferredChild('c'),
         'create function note(id integer) returns integer language sql as $$ insert into c values (1, id) returning n $$',
-        ...beforeInsert('perform note(new.id)'),
+        ...beforeWrite('perform note(new.id)'),
       ],
       ...repairedTrigger,
     },
     'a trigger that sets a deferred foreign key': {
-      statements: [plain('b'), deferredChild('a'), ...beforeInsert('new.n = new.id')],
+      statements: [
+        plain('b'),
+        deferredChild('a'),
+        'alter table a add m integer',
+        'insert into a values (1)',
+        ...beforeWrite('new.n = new.m'),
+      ],
       triggersSet: ['n'],
       ...repairedTrigger,
+      steps: [write('a', 'update', 1, { m: 7 }), write('b', 'insert', { id: 7 })],
+    },
+    'a trigger that sets a unique key': {
+      statements: [
+        plain('a'),
+        'alter table a add m integer, add unique (n)',
+        'insert into a values (1, 1), (2, 2)',
+        ...beforeWrite('new.n = new.m'),
+      ],
+      staysBatched: true,
+      triggersSet: ['n'],
+      steps: [write('a', 'delete', 9), write('a', 'update', 1, { m: 2 }), write('a', 'delete', 2)],
+      outcomes: [null, 'violation', null],
     },
     'a deferred foreign key that cascades': repairedCascade,
     'a deferred trigger that writes': {

@@ -16,9 +16,10 @@ export class HiddenChildOrder {
   #relatedValues: Row = {}
 
   /** Returns true if a related write may share the statement of the previous related write, which has the same shape. */
-  mayShare({ shape: { method, set }, values }: Write): boolean {
+  mayShare({ shape: { table, method, set }, values }: Write): boolean {
     // A DELETE keeps the order of its rows, but an UPDATE may not. With equal values, no row can take another row's old value.
     if (method !== 'update') return method === 'delete'
+    if (table.schema.sideEffects !== null) return false
     return set.every(({ name, isIndexed, isChecked }) => isIndexed !== true || (!isChecked && values[name] === this.#relatedValues[name]))
   }
 

@@ -92,8 +92,11 @@ function newShape(
   const unchanged = [...add, ...insertOnly, ...schema.primaryKey]
   const settable = columns.filter(({ isInsertOnly }) => !isInsertOnly)
   const set = method === 'update' ? settable : method === 'upsert' ? settable.filter(({ name }) => !unchanged.includes(name)) : []
-  const changesKey = method === 'delete' || [...set, ...added].some((column) => column.isRelated)
-  const isRelated = changesKey || [...set, ...added].some((column) => column.isIndexed)
+  // The catalog counts the key of a generated column for its source columns. Any column may be the source of a trigger.
+  const setByTriggers = table.computed.map((name) => schema.columns.get(name) as ColumnSchema).filter(({ isComputed }) => !isComputed)
+  const changed = method === 'insert' ? [] : [...set, ...added, ...setByTriggers]
+  const changesKey = method === 'delete' || changed.some((column) => column.isRelated)
+  const isRelated = changesKey || changed.some((column) => column.isIndexed)
   const sideEffectFallback =
     table.anyWriteFallback ?? (changesKey ? table.relatedWriteFallback : isRelated ? table.indexWriteFallback : null)
   const isMergeable =
