@@ -40,6 +40,8 @@ const searchedCommandsMax = 64
  */
 const idRacesMax = 16
 
+type ChosenValue = 'time' | 'id'
+
 export class ConstraintViolations {
   /** For each command name, the number of remaining batches in which the command runs under a savepoint. */
   readonly #guarded = new Map<string, number>()
@@ -48,8 +50,11 @@ export class ConstraintViolations {
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
-  /** The positions of this batch's commands that may insert chosen default times. True once a command needs the plain default. */
-  readonly #plainTimes = new Map<number, boolean>()
+  /**
+   * By the position of a command of this batch: a value that Headrace may have chosen for it, and that the database may
+   * refuse. That is a default time, or an id that a trigger's row takes. The command then runs once more, unbatched.
+   */
+  readonly #chosenValues = new Map<number, ChosenValue | 'refused'>()
   readonly #hasPartitions: boolean
 
   constructor(hasPartitions: boolean) {
@@ -65,19 +70,19 @@ export class ConstraintViolations {
     return this.#savedAlone.has(entry.command)
   }
 
-  expectRefusedTimes(commands: readonly Command[]): void {
-    for (const { entry } of commands) this.#plainTimes.set(entry.position, this.needsPlainTimes(entry))
+  expectRefusal(commands: readonly Command[], value: ChosenValue): void {
+    for (const { entry } of commands) if (!this.mayHaveRefusedValue(entry)) this.#chosenValues.set(entry.position, value)
   }
 
-  needsPlainTimes({ position }: { readonly position: number }): boolean {
-    return this.#plainTimes.get(position) === true
+  mayHaveRefusedValue({ position }: { readonly position: number }): boolean {
+    return this.#chosenValues.get(position) === 'refused'
   }
 
   /** Resets the constraint violations that were recorded for the previous batch. Call this once per batch, not once per attempt. */
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
-    if (this.#plainTimes.size > 0) this.#plainTimes.clear()
+    if (this.#chosenValues.size > 0) this.#chosenValues.clear()
     if (this.#guarded.size === 0) return
     for (const [name, left] of this.#guarded) {
       if (left === 0) this.#guarded.delete(name)
@@ -121,9 +126,10 @@ export class ConstraintViolations {
     const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
-    const mayBeTime = value === null && this.#plainTimes.get(entry.position) === false
-    if (mayBeTime) this.#plainTimes.set(entry.position, true)
-    if (!isFinal || mayBeTime) return null
+    const chosen = this.#chosenValues.get(entry.position)
+    const mayBeChosen = chosen === 'id' || (chosen === 'time' && value === null)
+    if (mayBeChosen) this.#chosenValues.set(entry.position, 'refused')
+    if (!isFinal || mayBeChosen) return null
     if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
     const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
     return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }

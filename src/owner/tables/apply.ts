@@ -40,12 +40,13 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     !isBatchedWithTables(command) ||
     attempt.runsAlone.has(command.entry.command) ||
     attempt.reruns.get(command.entry.position)?.mustRunAlone === true ||
-    violations.needsPlainTimes(command.entry)
+    violations.mayHaveRefusedValue(command.entry)
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
   try {
     const layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
     if (layout.guardedTimes.length > 0) beginGuardedTimes(attempt, commands, layout)
+    if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, commands)
     if (commands.some((command) => violations.isGuarded(command))) await applyOrUndo(attempt, commands, layout)
@@ -68,7 +69,7 @@ function requeue({ remainingSegments }: AttemptState, segments: readonly (readon
 function beginGuardedTimes({ remainingSegments, violations }: AttemptState, commands: readonly Command[], layout: BoundTables): void {
   const commandCount = remainingSegments.reduce((count, { length }) => count + length, commands.length)
   for (const times of layout.guardedTimes) times.begin(commandCount)
-  violations.expectRefusedTimes(commands)
+  violations.expectRefusal(commands, 'time')
 }
 
 /** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */
@@ -83,7 +84,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const { timeoutMs } = segment
   await runInSavepoints(attempt, segment, {
     async run(context) {
-      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.needsPlainTimes(context)
+      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.mayHaveRefusedValue(context)
       return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )

@@ -72,12 +72,16 @@ export type PredictedRow = Readonly<Record<string, Predicted>>
 export class BoundTables {
   /** The times of the tables that have a guarded default. See `insert-times.ts`. */
   readonly guardedTimes: readonly InsertTimes[]
+  /** See `reserved-ids.ts`. */
+  readonly triggerMayTakeId: boolean
   readonly #tables: readonly BoundTable[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
 
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
     this.guardedTimes = tables.filter(({ schema }) => hasGuardedTimes(schema)).map(({ insertTimes }) => insertTimes)
+    this.triggerMayTakeId =
+      tables.some(({ schema }) => schema.autoIncrement !== undefined) && tables.some(({ anyWriteFallback }) => anyWriteFallback !== null)
     this.#tables = tables
     this.#bindings = bindings
   }

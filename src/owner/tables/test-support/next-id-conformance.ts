@@ -96,6 +96,22 @@ export function nextIdOn(engine: Engine): void {
     }
     expect(await shop.alone(createsOwn)).toEqual([6])
   })
+
+  it.skipIf(engine === 'postgres')('runs a command again if a trigger gets the reserved id from the engine', async () => {
+    const { handle, runExternal } = await openDatabase(
+      engine,
+      `${autoIncrementSchema(engine)}; create table sale (id integer primary key not null)`,
+    )
+    const shop = await startSteps({ line: table(handle, 'line').key('id'), sale: table(handle, 'sale').key('id') })
+    await runExternal('create trigger sold after insert on sale for each row begin insert into line (n) values (100); end')
+    const step: Step = async ({ line, sale }) => {
+      const id = await line.nextId()
+      sale.insert({ id: 1 })
+      line.insert({ id, n: 1 })
+    }
+    expect(await shop.batch(step)).toEqual([null])
+    expect(await runExternal('select n from line where n in (1, 100) order by n')).toEqual([{ n: 1 }, { n: 100 }])
+  })
 }
 
 export const autoIncrementSchema = (engine: Engine): string =>
