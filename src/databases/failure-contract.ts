@@ -122,6 +122,14 @@ export function isSnapshotConflict({ code, details }: HeadraceError): boolean {
   return code === 'sql-conflict' && (details?.['errno'] === undefined ? details?.['sqlState'] === '40001' : details['errno'] === 1020)
 }
 
+/** Returns true if PostgreSQL's catalog was not what the transaction had relied on. */
+export function isCatalogConflict(error: unknown): boolean {
+  if (!HeadraceError.is(error)) return false
+  return error.code === 'transaction-aborted'
+    ? isCatalogConflict(error.cause)
+    : error.code === 'sql-conflict' && error.details?.['sqlState'] === '22P02'
+}
+
 /**
  * Returns true if a commit timed out waiting for a lock on a row in one of the app's tables. For example, a deferred
  * foreign key waits for its parent row.

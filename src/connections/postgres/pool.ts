@@ -118,6 +118,20 @@ export class ConnectionPool {
     return new ConnectionPool(pool, options, null)
   }
 
+  /**
+   * Creates a pool for one connection like those of a user-supplied pool, for a caller that may already hold that pool's
+   * last connection. A pool of another class cannot be copied, and is shared.
+   */
+  static beside(pool: Pool, options: PoolOptions): ConnectionPool {
+    const config = (pool as { readonly options?: PoolConfig }).options
+    if (pool.constructor !== Pool || config?.Client !== undefined) return ConnectionPool.wrap(pool, options)
+    // The password is not enumerable.
+    const copy = ConnectionPool.open({ ...config, password: config?.password, min: 0, max: 1 }, options)
+    for (const event of ['connect', 'acquire'] as const)
+      for (const listener of pool.listeners(event)) copy.#pool.on(event, listener as () => void)
+    return copy
+  }
+
   /** True if Headrace created the pool, so that no other code uses its sessions. */
   get isOwn(): boolean {
     return this.#clients !== null

@@ -14,13 +14,12 @@
  * with the first statement, so that statement cannot run if BEGIN fails. The marker is sent with PREPARE TRANSACTION or
  * COMMIT, so nothing is prepared or committed without a marker.
  */
-import type { Database, ReadDatabase, Row } from '../contract.ts'
+import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { databaseOf, type MethodCall, type SqlCall } from '../sql/database-method-calls.ts'
 import { recoverInSavepoint } from '../sql/orm-statements.ts'
-import { runQuery } from '../sql/table-schema.ts'
 import { scopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { epochOutdatedError } from '../sql/system-tables.ts'
@@ -52,6 +51,7 @@ import {
   transactionSettingsQuery,
   setUtcSql,
 } from './session-settings.ts'
+import type { Connections } from './connections.ts'
 import { PipelinedCalls } from './pipelined-calls.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
@@ -81,8 +81,11 @@ export interface BranchContext {
   /** The settings that other clients have made in a shared session. */
   readonly sharedSettings: readonly Setting[]
   readonly triggers: TriggerSummary
-  /** Reads on another connection. */
-  readonly reader: ReadDatabase
+  /**
+   * Above READ COMMITTED, the transaction's snapshot hides a migration that has committed since. So another connection
+   * repeats the checks of the catalog, once the writes have locked their tables. Otherwise null.
+   */
+  readonly catalogConnections: Connections | null
   readonly beforePrepare: () => void
 }
 
@@ -127,11 +130,7 @@ export class PostgresBranch implements Branch {
   #waitsForCommit = false
   readonly #scope: CommandScope
   readonly #triggers: TriggerSummary
-  /**
-   * Above READ COMMITTED, the transaction's snapshot hides a migration that has committed since. So this other connection
-   * repeats the checks of the catalog, once the writes have locked their tables. Otherwise null.
-   */
-  readonly #catalogReader: ReadDatabase | null
+  readonly #catalogConnections: Connections | null
   /** The lock timeout that has replaced the branch's initial timeout, in milliseconds. */
   #lockTimeoutMs: number | null = null
   /** Resolves when the server has reported the role and the search path after the last statement that may have changed them. */
@@ -149,7 +148,7 @@ export class PostgresBranch implements Branch {
     this.#signal = start.signal
     this.#beforePrepare = beforePrepare
     this.#triggers = context.triggers
-    this.#catalogReader = isolation === 'read committed' ? null : context.reader
+    this.#catalogConnections = context.catalogConnections
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
     // Above READ COMMITTED, the first query takes the snapshot for the whole transaction. At those isolation levels, apply the
@@ -277,7 +276,7 @@ export class PostgresBranch implements Branch {
   pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     const message = new PipelinedCalls()
     this.#sendQueue = this.#sendQueue.then(() => (this.#pipelined = message))
-    this.#waitsForCommit = withCommit && this.#catalogReader === null
+    this.#waitsForCommit = withCommit && this.#catalogConnections === null
     try {
       return calls()
     } finally {
@@ -390,13 +389,13 @@ export class PostgresBranch implements Branch {
     const connection = this.#connection
     const pipelined = this.#pipelined
     this.#pipelined = null
+    let guards: readonly PipelineStatement[] = []
     try {
       // An app that has used the raw client manages the session's settings itself.
       const lastScope = this.#client === null ? this.#scope.finalParts() : []
-      const guards = this.#scope.guards()
-      const reader = this.#catalogReader
-      if (reader !== null && this.#failure === null)
-        await Promise.all([...this.#scope.versionChecks, ...guards.map(({ text }) => text)].map((check) => runQuery(reader, check)))
+      guards = this.#scope.guards()
+      const others = this.#catalogConnections
+      if (others !== null) await this.#checkOutsideSnapshot(others, [...this.#scope.versionChecks, ...guards])
       this.#assertCanSend(action)
       const qualified = this.#systemSchema.qualifyParts(parts)
       // From here on, the branch cannot be cancelled. Cancelling would leave it unknown whether the prepare or commit succeeded.
@@ -415,16 +414,27 @@ export class PostgresBranch implements Branch {
       connection.release()
       return results.slice(preamble.length)
     } catch (error) {
-      this.#triggers.recordFailure(error)
       const isSent = this.#state === 'ending'
       this.#state = 'aborted'
-      if (!(await this.#rollBackOnce()) && isSent && action === 'commit') throw lostInCommit(this.participant, error)
+      const isRolledBack = await this.#rollBackOnce()
+      this.#triggers.recordFailure(error, guards)
+      if (!isRolledBack && isSent && action === 'commit') throw lostInCommit(this.participant, error)
       pipelined?.rejectFailedCall(error)
       throw isSent ? this.#systemSchema.mapError(error) : error
     } finally {
       // No caller reads the results of the database calls that were pipelined with the commit. The result of the commit shows
       // whether they took effect.
       pipelined?.resolve([])
+    }
+  }
+
+  async #checkOutsideSnapshot(connections: Connections, checks: readonly PipelineStatement[]): Promise<void> {
+    if (checks.length === 0 || this.#failure !== null) return
+    const connection = await connections.acquire(this.#signal)
+    try {
+      await connection.sendPipeline(checks, 'call', this.#deadlineMs)
+    } finally {
+      connection.release()
     }
   }
 

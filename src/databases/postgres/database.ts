@@ -47,8 +47,11 @@ async function connect(name: string, resolved: ResolvedOptions, connectOptions: 
   const options = { ...resolved, app, headraceSchema: homeSchema, idleTimeoutMs: Math.max(resolved.idleTimeoutMs, idleMsMin) }
   const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const common = { name, connectTimeoutMs, types: columnTypes, statementsMax: options.preparedStatementsMax }
-  if (pool !== undefined)
-    return new PostgresParticipant(name, options, new Connections(ConnectionPool.wrap(pool, common), branchesMax), null)
+  const needsCatalogConnection = options.isolation !== 'read committed'
+  if (pool !== undefined) {
+    const catalog = needsCatalogConnection ? new Connections(ConnectionPool.beside(pool, common)) : null
+    return new PostgresParticipant(name, options, new Connections(ConnectionPool.wrap(pool, common), branchesMax), null, catalog)
+  }
   if (settings === undefined) throw missingUrlError('PostgreSQL', name)
   const config = (purpose: string, max: number): PoolConfig => ({
     ...settings(),
@@ -64,5 +67,6 @@ async function connect(name: string, resolved: ResolvedOptions, connectOptions: 
     ...common,
     sessionSettings: `${sessionSettingsSql}; set default_transaction_read_only = on; set statement_timeout = ${statementTimeoutMs}`,
   })
-  return new PostgresParticipant(name, options, new Connections(branches), new Connections(readers))
+  const catalog = needsCatalogConnection ? new Connections(ConnectionPool.open(config('catalog', 1), common)) : null
+  return new PostgresParticipant(name, options, new Connections(branches), new Connections(readers), catalog)
 }

@@ -95,6 +95,7 @@ export class PostgresParticipant implements Participant {
   readonly #options: ResolvedOptions & MigrationOptions
   readonly #branches: Connections
   readonly #readers: Connections | null
+  readonly #catalogConnections: Connections | null
   readonly #catalog = new TableMetadataCache()
   readonly #triggers = new TriggerSummary()
   readonly #methods: DatabaseMethods
@@ -109,12 +110,19 @@ export class PostgresParticipant implements Participant {
     return url === undefined ? undefined : redactUrl(url, '')
   }
 
-  /** `readers` provides the read-only connections. It is null if the user supplied the pool. */
-  constructor(name: string, options: ResolvedOptions & MigrationOptions, branches: Connections, readers: Connections | null) {
+  /** `readers` provides the read-only connections. It is null if the user supplied the pool. See also `BranchContext`. */
+  constructor(
+    name: string,
+    options: ResolvedOptions & MigrationOptions,
+    branches: Connections,
+    readers: Connections | null,
+    catalogConnections: Connections | null,
+  ) {
     this.name = name
     this.#options = options
     this.#branches = branches
     this.#readers = readers
+    this.#catalogConnections = catalogConnections
     this.#callDeadlineMs = options.statementTimeoutMs + deadlineGraceMs
     this.systemSchema = new SystemSchema(name, options.headraceSchema, this.#callDeadlineMs, options.app)
     this.#methods = new DatabaseMethods(name)
@@ -186,7 +194,7 @@ export class PostgresParticipant implements Participant {
       isShared,
       sharedSettings,
       triggers: this.#triggers,
-      reader: this.reader,
+      catalogConnections: this.#catalogConnections,
       beforePrepare: () => {
         this.#branches.reserve()
         this.#prepared.markPreparedHere(start.gid)
@@ -218,6 +226,7 @@ export class PostgresParticipant implements Participant {
 
   doubt(): () => void {
     this.#readers?.pool.markSuspect()
+    this.#catalogConnections?.pool.markSuspect()
     return this.#branches.pool.markSuspect()
   }
 
@@ -465,7 +474,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#branches.pool.destroy(), this.#readers?.pool.destroy()])
+    await Promise.all([this.#branches.pool.destroy(), this.#readers?.pool.destroy(), this.#catalogConnections?.pool.destroy()])
   }
 
   async #queryRows(text: string, values: PipelineStatement['values']): Promise<readonly Row[]> {

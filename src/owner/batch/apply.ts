@@ -24,7 +24,7 @@
  * A command never overtakes another command of its key. A command that comes after a parked command is parked behind
  * it.
  */
-import { violationOf } from '../../databases/failure-contract.ts'
+import { isCatalogConflict, violationOf } from '../../databases/failure-contract.ts'
 import type { Semaphore } from '../../std/async/semaphore.ts'
 import { isInstance } from '../../std/errors/thrown-values.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
@@ -122,6 +122,7 @@ async function applyPart(
   let remaining = commands
   let failed = failures
   let conflicts = 0
+  let catalogConflicts = 0
   while (remaining.length + failed.length > 0) {
     // While this batch waits for its turn to run (`batchLock`), an operator's request may commit. With a home in SQLite files,
     // that commit blocks the event loop until the disk is done, so announce the wait for the disk in the heartbeat.
@@ -166,6 +167,9 @@ async function applyPart(
         mustIsolate = ready.some(({ entry }) => entry.key !== ready[0]?.entry.key)
         if (mustIsolate) contention.dropLockRequests(ready)
         else for (const command of ready) shared.toPostpone.add(command)
+      } else if (ready.length > 1 && isCatalogConflict(error) && ++catalogConflicts > 1) {
+        // One of the commands may itself change a table that another one uses.
+        mustIsolate = true
       } else if (isOutage(error)) {
         const next = await outage.handleFailure(error, { ready, all: [...remaining, ...failed.map(({ command }) => command)], wasCalled })
         mustIsolate = next.mustIsolate

@@ -1,8 +1,9 @@
 /** Tests that a migration of PostgreSQL applies to the very next batch or query, also if that batch has already begun. */
+import pg from 'pg'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -15,11 +16,13 @@ const trigger = (body: string, kind = 'trigger'): string =>
   `create function run() returns trigger language plpgsql as $$ begin ${body}; return null; end $$;
   create ${kind} run after insert on child for each row execute function run()`
 
-async function start(isolation: 'read committed' | 'repeatable read') {
+async function start(isolation: 'read committed' | 'repeatable read', poolMax?: number) {
   let url = ''
   const { runExternal } = await openDatabase('postgres', schema, 'shop', async (given) => (url = given))
-  const shop = postgres('shop', { url, isolation })
-  const common = { input: z.string(), key: () => 'all', constraints: { '*': 'violation' } }
+  const pool = new pg.Pool({ connectionString: url, max: poolMax })
+  afterTest(() => pool.end())
+  const shop = postgres('shop', { ...(poolMax === undefined ? { url } : { pool }), isolation })
+  const common = { input: z.string(), key: () => 'all', retries: 0, constraints: { '*': 'violation' } }
   const run = command('run', {
     ...common,
     databases: { shop },
@@ -123,6 +126,27 @@ describe.skipIf(missing !== null).each(['read committed', 'repeatable read'] as 
       const retries = collectEvents('headrace:retry')
       const migration = 'create table other (n int default 0 check (n < 9))'
       expect([await during(migration, 'run', 'insert into child values (1)'), retries]).toEqual([[null], []])
+    })
+
+    it("takes no facts from a command's input", async () => {
+      const { batch, runExternal } = await start(isolation)
+      await runExternal(trigger('perform new.note::uuid', 'constraint trigger').replace('for each', 'initially deferred for each'))
+      await runExternal('alter table child add note text')
+      for (const note of ['{"has_deferred":oops}', `{"has_deferred":false,"settings_version":"it's"}`])
+        expect(await batch('run', `insert into child values (1, 1, $$${note}$$)`)).toEqual(['sql-failed'])
+      expect(await batch('run', 'insert into parent values (1)')).toEqual([null])
+    })
+
+    it("needs no spare connection in the user's pool", async () => {
+      const { during } = await start(isolation, 2)
+      expect(await during(trigger('insert into parent values (new.id)'), 'tables', '1', '2')).toEqual([null, 1])
+    })
+
+    it('commits a command that truncates a table, and a command that writes it', async () => {
+      const { batch, runExternal } = await start(isolation)
+      await runExternal("create function empty() returns void language sql as 'truncate child'")
+      expect(await Promise.all([batch('run', 'select empty()'), batch('tables', '1')])).toEqual([[null], [null]])
+      expect(await runExternal('select id from child')).toEqual([{ id: 1 }])
     })
 
     it('commits a command that adds the first deferred constraint itself', async () => {

@@ -48,6 +48,8 @@ const restoreImmediate = cachedPart(`do $$ declare names text := (select string_
   group by connamespace, conname having not bool_or(condeferred)) as immediate);
 begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end $$`)
 
+const checkPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: true })
+
 const none: readonly PipelineStatement[] = []
 const usualPath = { schemas: '' }
 
@@ -72,7 +74,7 @@ export class CommandScope {
   #hasUsedCheckedTables = false
   readonly #usedFacts = new Set<TriggerFacts>()
   /** The checks of the declared tables' versions that the transaction has sent. */
-  readonly versionChecks = new Set<string>()
+  readonly #versionChecks = new Set<string>()
 
   constructor(context: ScopeContext) {
     this.#context = context
@@ -107,7 +109,7 @@ export class CommandScope {
       return { before, after: [triggers.query] }
     }
     if (call.method === 'sql' && isCatalogQuery(call.parts) && call.parts[0]?.startsWith(versionCheck) === true) {
-      this.versionChecks.add(call.parts[0])
+      this.#versionChecks.add(call.parts[0])
       this.#hasUnverifiedWrite = false
     }
     if (call.method === 'sql' && (isCatalogQuery(call.parts) || isLockStatement(call.parts))) return { before, after: none }
@@ -202,7 +204,11 @@ export class CommandScope {
   guards(): readonly PipelineStatement[] {
     if (!this.#hasScopes) return none
     const texts = new Set(Array.from(this.#usedFacts, (facts) => guardSql(facts, this.#hasUsedCheckedTables)))
-    return Array.from(texts, (text) => ({ text, values: [], cacheable: true, rows: true }))
+    return Array.from(texts, checkPart)
+  }
+
+  get versionChecks(): readonly PipelineStatement[] {
+    return Array.from(this.#versionChecks, checkPart)
   }
 
   #useFacts(): TriggerFacts {

@@ -6,7 +6,7 @@
  * statement that fails if the facts miss something. Its error contains the current facts, with which the batch runs again.
  */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
-import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+import { failedStatements, type PipelineStatement, type Result } from '../../../connections/postgres/pipeline.ts'
 import type { Row } from '../../contract.ts'
 import { rowVersions } from '../catalog/table-version.ts'
 import { literal } from '../methods/values.ts'
@@ -75,7 +75,7 @@ export function guardSql(facts: TriggerFacts, coversCheckedTables: boolean): str
   const conditions = [`not exists (select from pg_trigger where ${isUnexpected})`]
   if (coversCheckedTables) conditions.push(`${checkedTablesSql} <@ ${literal(JSON.stringify(checkedTables))}::jsonb`)
   if (!changesSettings)
-    conditions.push(`case when ${settingsVersionSql} = '${settingsVersion}' then true else not ${changesSettingsSql} end`)
+    conditions.push(`case when ${settingsVersionSql} = ${literal(settingsVersion)} then true else not ${changesSettingsSql} end`)
   return `${versionCheck} ${conditions.join(' and ')} then '1' else (select to_json(facts)::text from (${factsSql}) as facts) end)::int`
 }
 
@@ -102,10 +102,12 @@ export class TriggerSummary {
     this.#readAt = Number.NEGATIVE_INFINITY
   }
 
-  /** Adopts the facts from the error of a guard. Another read would miss what the failed batch itself has created. */
-  recordFailure(error: unknown): void {
-    const { code, message = '' } = ((error as Error).cause ?? {}) as { code?: unknown; message?: string }
-    const [json] = (code === '22P02' && /\{"has_deferred":.*\}/s.exec(message)) || []
+  /** If a guard has failed, adopts the facts from its error. Another read would miss what the failed batch itself has created. */
+  recordFailure(error: unknown, guards: readonly PipelineStatement[]): void {
+    const cause = (error as Error | undefined)?.cause as (Error & { code?: unknown }) | undefined
+    // The error of any other statement may repeat a command's input.
+    if (cause?.code !== '22P02' || !guards.includes(failedStatements.get(cause) as PipelineStatement)) return
+    const [json] = /\{.*\}/s.exec(cause.message) ?? []
     if (json !== undefined) this.#update(JSON.parse(json) as Row)
   }
 
