@@ -89,12 +89,12 @@ export class ConnectionPool {
     guardPoolErrors(pool)
   }
 
-  /** Creates a pool that Headrace owns. Connections are opened on demand. */
-  static open(config: PoolConfig, options: PoolOptions): ConnectionPool {
+  /** Creates a pool that Headrace owns. Connections are opened on demand, with the settings that `current` then returns. */
+  static open(config: PoolConfig, options: PoolOptions, current?: () => ClientConfig): ConnectionPool {
     const clients = new Set<Client>()
     class TrackedClient extends Client {
       constructor(settings?: ClientConfig) {
-        super(settings)
+        super(current?.() ?? settings)
         clients.add(this)
         this.once('end', () => clients.delete(this))
       }
@@ -120,15 +120,20 @@ export class ConnectionPool {
 
   /**
    * Creates a pool for one connection like those of a user-supplied pool, for a caller that may already hold that pool's
-   * last connection. A pool of another class cannot be copied, and is shared.
+   * last connection. A pool that makes its connections in another way cannot be copied, and is shared.
    */
   static beside(pool: Pool, options: PoolOptions): ConnectionPool {
-    const config = (pool as { readonly options?: PoolConfig }).options
-    if (pool.constructor !== Pool || config?.Client !== undefined) return ConnectionPool.wrap(pool, options)
-    // The password is not enumerable.
-    const copy = ConnectionPool.open({ ...config, password: config?.password, min: 0, max: 1 }, options)
-    for (const event of ['connect', 'acquire'] as const)
-      for (const listener of pool.listeners(event)) copy.#pool.on(event, listener as () => void)
+    if (pool.constructor !== Pool || pool.options.Client !== undefined || Object.hasOwn(pool, 'connect'))
+      return ConnectionPool.wrap(pool, options)
+    // The app may rotate its credentials. The password is not enumerable.
+    const current = (): ClientConfig => ({
+      ...pool.options,
+      password: pool.options.password,
+      connectionTimeoutMillis: options.connectTimeoutMs,
+    })
+    const copy = ConnectionPool.open({ ...pool.options, min: 0, max: 1 }, options, current)
+    for (const event of ['connect', 'acquire', 'release', 'remove'] as const)
+      for (const listener of pool.listeners(event)) copy.#pool.on(event as 'connect', listener as () => void)
     return copy
   }
 

@@ -5,6 +5,7 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
+import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { accept, command, defineApp, query, table } from '../../index.ts'
@@ -121,6 +122,14 @@ describe.skipIf(missing !== null).each(['read committed', 'repeatable read'] as 
       expect(await during(trigger('insert into parent values (new.id)'), 'tables', '1', '2')).toEqual([null, 1])
     })
 
+    it.each([
+      ['run', 'insert into child values (1)'],
+      ['tables', '1'],
+    ] as const)('does not blame a single command for a migration (%s)', async (form, input) => {
+      const { during } = await start(isolation)
+      expect(await during(deferredKey, form, input)).toEqual([null])
+    })
+
     it('does not run a batch again for a migration that changes no fact about triggers', async () => {
       const { during } = await start(isolation)
       const retries = collectEvents('headrace:retry')
@@ -175,5 +184,21 @@ it.skipIf(missing !== null)(
     expect(await readTenant(2)).toBe('')
     await define('log_in', "set_config('app.tenant', 'ann', true)")
     expect(await readTenant(3).catch((error) => (error.code === 'sql-conflict' ? readTenant(4) : error))).toBe('ann')
+  },
+)
+
+it.skipIf(missing !== null)(
+  `the check of the catalog uses the current credentials of the user's pool${skipSuffix(missing)}`,
+  { timeout: 60_000 },
+  async () => {
+    let url = ''
+    const { runExternal } = await openDatabase('postgres', schema, 'shop', async (given) => (url = given))
+    const pool = new pg.Pool({ connectionString: `${url}_missing` })
+    afterTest(() => pool.end())
+    const copy = ConnectionPool.beside(pool, { name: 'shop', connectTimeoutMs: 20_000, types: pg.types, statementsMax: 0 })
+    afterTest(() => copy.close())
+    pool.options.connectionString = url
+    ;(await copy.acquire()).release()
+    expect(await runExternal('select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()')).not.toEqual([])
   },
 )

@@ -48,7 +48,7 @@ const restoreImmediate = cachedPart(`do $$ declare names text := (select string_
   group by connamespace, conname having not bool_or(condeferred)) as immediate);
 begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end $$`)
 
-const checkPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: true })
+const checkPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: true, phase: 'statement' })
 
 const none: readonly PipelineStatement[] = []
 const usualPath = { schemas: '' }
