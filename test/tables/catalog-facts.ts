@@ -9,7 +9,7 @@ interface CatalogCase {
   readonly statements: readonly string[]
   /** True if the tables are declared with `triggersSet`, which keeps a partitioned table batched. */
   readonly staysBatched?: boolean
-  /** Default: no columns. */
+  /** The columns of `a`. Default: none. */
   readonly triggersSet?: readonly string[]
   /** The statements that another program runs after the app has used the tables. */
   readonly migration?: readonly string[]
@@ -84,6 +84,19 @@ const beforeWrite = (body: string): string[] => [
   'create trigger refer before insert or update on a for each row execute function refer()',
 ]
 
+/** Only the last command supplies the parent 7, under another value. */
+const normalisedParent = (mode: string) => ({
+  statements: [
+    plain('a'),
+    'alter table a add unique (n)',
+    `create table b (id integer primary key, n integer references a (n) ${mode})`,
+    ...beforeWrite('new.n = abs(new.n)'),
+  ],
+  staysBatched: true,
+  triggersSet: ['n'],
+  steps: [write('a', 'insert', { id: 1, n: 1 }), write('b', 'insert', { id: 1, n: 7 }), write('a', 'insert', { id: 2, n: -7 })],
+})
+
 const indexed = ['create table a (id integer primary key, n integer, key (n))', 'insert into a values (1, 1), (2, 2)']
 /** A migration that adds the table `c`, which the app does not declare. */
 const undeclared = (row: string, ...foreignKeys: string[]): string[] => [
@@ -140,6 +153,16 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
       triggersSet: ['n'],
       ...repairedTrigger,
       steps: [write('a', 'update', 1, { m: 7 }), write('b', 'insert', { id: 7 })],
+    },
+    'a trigger that sets a referenced key': { ...normalisedParent(''), outcomes: [null, 'violation', null] },
+    'a trigger that sets a key with a deferred reference': {
+      ...normalisedParent('initially deferred'),
+      outcomes: [null, 'violation', null],
+    },
+    'an upsert that adds to a deferred foreign key': {
+      statements: [plain('b'), deferredChild('a'), 'insert into b values (1), (2)', 'insert into a values (1, 2)'],
+      steps: [write('a', 'upsert', { id: 1, n: 1 }, { add: ['n'] }), write('b', 'insert', { id: 3 })],
+      outcomes: ['violation', null],
     },
     'a trigger that sets a unique key': {
       statements: [
@@ -344,8 +367,8 @@ export function describeCatalogFacts(engine: Engine): void {
       end $$`)
     for (const statement of statements) await runExternal(statement)
     const names = ['a', 'b'].filter((name) => statements.some((statement) => statement.startsWith(`create table ${name} `)))
-    const options = staysBatched === true ? { triggersSet } : {}
-    const tables = Object.fromEntries(names.map((name) => [name, table<Row>(handle, name, options).key('id')]))
+    const optionsOf = (name: string) => (staysBatched === true ? { triggersSet: name === 'a' ? triggersSet : [] } : {})
+    const tables = Object.fromEntries(names.map((name) => [name, table<Row>(handle, name, optionsOf(name)).key('id')]))
     const shop = await startSteps(tables, { constraints: { '*': 'violation' } })
     if (migration !== undefined) {
       await shop.batch(...names.map((name) => write(name, 'delete', 0)))

@@ -9,7 +9,7 @@
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, type ForeignKeyLink, idOf } from './declared-table-registry.ts'
 import type { Write } from './row-writes.ts'
-import { parentKeyOf } from './write-buffer.ts'
+import { parentKeyOf, suppliedParentId } from './write-buffer.ts'
 
 /** A trigger or a cascade may write any table, and a constraint trigger may read any table. */
 const isOpaque = ({ shape }: Write): boolean => shape.sideEffectFallback !== null || shape.table.schema.deferred === 'triggers'
@@ -58,7 +58,7 @@ export class DeferredCheckPoints {
     for (const link of table.links) {
       if (link.child !== table) continue
       const keys = entryOf(this.#referenced, link, () => new Set<string | null>())
-      const key = isRelated && method !== 'upsert' ? {} : parentKeyOf(link, write.values)
+      const key = isRelated && method !== 'upsert' ? {} : parentKeyOf(link, write)
       if (key !== null) keys.add(idOf(link.parent, link.parentColumns, key))
     }
   }
@@ -77,7 +77,7 @@ export class DeferredCheckPoints {
       table.links.some((link) => {
         const keys = link.parent === table ? this.#referenced.get(link) : undefined
         if (keys === undefined || keys.size === 0) return false
-        const id = method === 'add' ? null : idOf(table, link.parentColumns, write.values)
+        const id = method === 'add' ? null : suppliedParentId(link, write)
         return id === null || keys.has(null) || keys.has(id)
       })
     )

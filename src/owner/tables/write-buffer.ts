@@ -167,12 +167,13 @@ class StatementPlan {
     return after
   }
 
-  #referencesOf({ shape: { table }, values }: Write): Reference[] {
+  #referencesOf(write: Write): Reference[] {
+    const { table } = write.shape
     const references: Reference[] = []
     for (const link of table.links) {
       const { child, parent } = entryOf(this.#links, link, () => ({ child: new LastUse(), parent: new LastUse() }))
-      if (link.parent === table) references.push({ own: parent, other: child, id: idOf(table, link.parentColumns, values) })
-      const wanted = link.child === table ? parentKeyOf(link, values) : null
+      if (link.parent === table) references.push({ own: parent, other: child, id: suppliedParentId(link, write) })
+      const wanted = link.child === table ? parentKeyOf(link, write) : null
       if (wanted !== null) references.push({ own: child, other: parent, id: idOf(link.parent, link.parentColumns, wanted) })
     }
     return references
@@ -183,11 +184,20 @@ class StatementPlan {
   }
 }
 
+/** Returns true if the stored value may not be the value in the write. */
+const isDerived = ({ table, added }: Write['shape'], name: string): boolean =>
+  table.computed.includes(name) || added.some((column) => column.name === name)
+
+/** Returns the id under which children find the written row, or null if only the database knows it. */
+export function suppliedParentId({ parent, parentColumns }: ForeignKeyLink, { shape, values }: Write): string | null {
+  return parentColumns.some((name) => isDerived(shape, name)) ? null : idOf(parent, parentColumns, values)
+}
+
 /** Returns the key of the parent row that a new child row refers to, or null if the row refers to no parent. */
-export function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, values: Row): Record<string, Predicted> | null {
+export function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, { shape, values }: Write): Record<string, Predicted> | null {
   const key: Record<string, Predicted> = {}
   for (const [index, name] of columns.entries()) {
-    const column = child.computed.includes(name) ? undefined : child.schema.columns.get(name)
+    const column = isDerived(shape, name) ? undefined : child.schema.columns.get(name)
     const value = values[name]
     const stored = column === undefined ? unknown : value === undefined ? column.defaultValue : column.store(value)
     if (stored === null) return null
