@@ -51,10 +51,11 @@ export class ConstraintViolations {
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
   /**
-   * By the position of a command of this batch: a value that Headrace may have chosen for it, and that the database may
-   * refuse. That is a default time, or an id that a trigger's row takes. The command then runs once more, unbatched.
+   * By the position of a command of this batch: the values that Headrace may have chosen for it, and whether the database
+   * may have refused them. These are default times, and ids that a trigger's row takes. The command then runs once more,
+   * unbatched.
    */
-  readonly #chosenValues = new Map<number, ChosenValue | 'refused'>()
+  readonly #chosen = { time: new Map<number, boolean>(), id: new Map<number, boolean>() }
   readonly #hasPartitions: boolean
 
   constructor(hasPartitions: boolean) {
@@ -71,18 +72,18 @@ export class ConstraintViolations {
   }
 
   expectRefusal(commands: readonly Command[], value: ChosenValue): void {
-    for (const { entry } of commands) if (!this.mayHaveRefusedValue(entry)) this.#chosenValues.set(entry.position, value)
+    for (const { entry } of commands) this.#chosen[value].set(entry.position, this.mayHaveRefused(entry, value))
   }
 
-  mayHaveRefusedValue({ position }: { readonly position: number }): boolean {
-    return this.#chosenValues.get(position) === 'refused'
+  mayHaveRefused({ position }: { readonly position: number }, value: ChosenValue): boolean {
+    return this.#chosen[value].get(position) === true
   }
 
   /** Resets the constraint violations that were recorded for the previous batch. Call this once per batch, not once per attempt. */
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
-    if (this.#chosenValues.size > 0) this.#chosenValues.clear()
+    for (const chosen of Object.values(this.#chosen)) if (chosen.size > 0) chosen.clear()
     if (this.#guarded.size === 0) return
     for (const [name, left] of this.#guarded) {
       if (left === 0) this.#guarded.delete(name)
@@ -126,10 +127,10 @@ export class ConstraintViolations {
     const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
-    const chosen = this.#chosenValues.get(entry.position)
-    const mayBeChosen = chosen === 'id' || (chosen === 'time' && value === null)
-    if (mayBeChosen) this.#chosenValues.set(entry.position, 'refused')
-    if (!isFinal || mayBeChosen) return null
+    const { id, time } = this.#chosen
+    const suspect = [id, ...(value === null ? [time] : [])].find((chosen) => chosen.get(entry.position) === false)
+    suspect?.set(entry.position, true)
+    if (!isFinal || suspect !== undefined) return null
     if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
     const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
     return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }

@@ -40,7 +40,8 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     !isBatchedWithTables(command) ||
     attempt.runsAlone.has(command.entry.command) ||
     attempt.reruns.get(command.entry.position)?.mustRunAlone === true ||
-    violations.mayHaveRefusedValue(command.entry)
+    violations.mayHaveRefused(command.entry, 'time') ||
+    violations.mayHaveRefused(command.entry, 'id')
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
   try {
@@ -84,7 +85,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const { timeoutMs } = segment
   await runInSavepoints(attempt, segment, {
     async run(context) {
-      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.mayHaveRefusedValue(context)
+      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.mayHaveRefused(context, 'time')
       return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )

@@ -81,7 +81,7 @@ export class BoundTables {
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
     this.guardedTimes = tables.filter(({ schema }) => hasGuardedTimes(schema)).map(({ insertTimes }) => insertTimes)
     this.triggerMayTakeId =
-      tables.some(({ schema }) => schema.autoIncrement !== undefined) && tables.some(({ anyWriteFallback }) => anyWriteFallback !== null)
+      tables.some(({ schema }) => schema.autoIncrement !== undefined) && tables.some(({ schema }) => schema.sideEffects !== null)
     this.#tables = tables
     this.#bindings = bindings
   }

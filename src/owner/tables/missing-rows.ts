@@ -4,7 +4,8 @@
  *
  * An upsert of a missing row is therefore sent as an insert. If the row exists by then, the insert fails and its command
  * runs again. Other writes are dropped. But the handler may also have created the row itself: with a trigger, with its own
- * SQL, or with a key that only the database can compare. The row is then *in doubt*:
+ * SQL, or with a key that only the database can compare. Or it has got a lock since, under which another transaction may
+ * have inserted the row. The row is then *in doubt*:
  *
  * - An upsert is still sent as an insert, which is called a *trial*, until the database has refused one.
  * - Any other write is sent as it is, and `doubts.ts` checks after the run whose row it has met.
@@ -54,6 +55,8 @@ class KnownRows {
   /** By the name of a key: the time since which it is locked, and the last time at which its row was missing. */
   readonly lockedAt = new Map<string, number>()
   readonly missingAt = new Map<string, number>()
+  /** By the name of a key: the value of `lockCount` when the last read that missed its row was started. */
+  readonly locksAtMiss = new Map<string, number>()
   readonly misses: Use[] = []
   readonly blindWrites: BlindWrite[] = []
   /** The ids from `nextId` that the handler has not read. An update or a delete of such an id depends on no missing row. */
@@ -72,6 +75,8 @@ class KnownRows {
 
 /** Tracks which rows one run of a handler has locked, and which rows it has found missing. */
 export class MissingRows {
+  /** The number of reads that have returned locked rows. */
+  lockCount = 0
   readonly #tables = new Map<BoundTable, KnownRows>()
   readonly #isTrial: IsTrial
   #sideEffectAt: number
@@ -82,10 +87,12 @@ export class MissingRows {
     this.#isTrial = isTrial
   }
 
-  /** Records the result of a read by key, which was started at `time`. */
-  recordRead(table: BoundTable, key: Row, isMissing: boolean, time: number): void {
+  /** Records the result of a read by key, which was started at `time` and `lockCount`. */
+  recordRead(table: BoundTable, key: Row, isMissing: boolean, time: number, lockCount = this.lockCount): void {
+    if (table.isWritable && !isMissing) this.lockCount += 1
     if (!table.isWritable || table.isSerializable) return
     const known = this.#record(table, key, isMissing, time)
+    if (isMissing) known.locksAtMiss.set(nameOf(table, key), lockCount)
     known.hasReadNull ||= isMissing
     known.reserved?.delete(nameOf(table, key))
   }
@@ -97,6 +104,7 @@ export class MissingRows {
 
   /** Records the result of a `find`, which may have a row that another transaction has inserted since it was missing. */
   recordFound(table: BoundTable, rows: readonly Row[], time: number): void {
+    if (table.isWritable && rows.length > 0) this.lockCount += 1
     const known = this.#tables.get(table)
     if (known === undefined || known.misses.length === 0 || rows.length === 0) return
     for (const row of rows) this.recordRead(table, row, false, time)
@@ -147,7 +155,10 @@ export class MissingRows {
     if (known.lockedAt.has(name)) return write
     const missingAt = known.missingAt.get(name)
     const mayBeCreatedAt = Math.max(this.#sideEffectAt, id === null ? known.createdAt : known.createdUncomparedAt)
-    if (missingAt !== undefined && missingAt >= mayBeCreatedAt) return method === 'upsert' ? asInsert(write) : null
+    if (missingAt !== undefined && missingAt >= mayBeCreatedAt) {
+      if (method === 'upsert') return asInsert(write)
+      if ((known.locksAtMiss.get(name) ?? this.lockCount) === this.lockCount) return null
+    }
     if (table.isSerializable || (method !== 'upsert' && known.reserved?.has(name) === true)) return write
     // A shape of its own gives a trial a statement of its own, so that a refusal identifies it.
     if (method === 'upsert' && this.#isTrial(table, name, missingAt !== undefined))

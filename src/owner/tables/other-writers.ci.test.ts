@@ -122,6 +122,22 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect(await shop.runExternal('select n from plain order by id')).toEqual([{ n: 106 }, { n: 100 }, { n: 100 }])
     })
 
+    it('adds to a row that was missing before the lock under which another program has inserted it', async () => {
+      const shop = await start(engine)
+      await shop.runExternal("insert into plain (id) values ('room')")
+      const add: Step = async ({ plain, child }) => {
+        await child.get('a')
+        await plain.get('room')
+        child.add('a', { n: 1 })
+      }
+      await shop.whileWaiting(
+        "select id from plain where id = 'room' for update",
+        () => shop.batch(add),
+        "insert into child values ('a', 5, null)",
+      )
+      expect(await shop.valuesOf('child', 'a')).toEqual([6])
+    })
+
     it('does not delete a row that another program inserts after it was read as missing, even if the row is in doubt', async () => {
       const shop = await start(engine)
       for (const form of ['batch', 'alone'] as const) {

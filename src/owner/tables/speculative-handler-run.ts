@@ -29,6 +29,7 @@ interface Read {
   readonly lookup: Lookup
   /** How many table writes the command's handler had made before this read. */
   readonly writeCount: number
+  readonly lockCount: number
   /** Set to null once the read is resolved, so that the handler's copies of the rows can be freed. */
   resolve: ((value: unknown) => void) | null
   found: LookupResult | undefined
@@ -116,7 +117,7 @@ export class SpeculativeRun extends TableAccess {
       read.found = this.#cache.guess(read.lookup) ?? this.#cache.peek(read.lookup)
       this.#lockWave = Math.max(this.#lockWave, this.#cache.lockWaveOf(read.lookup, read.found as LookupResult))
       const value = this.#valueOf(read)
-      if (!this.isOver) this.recordResult(read.lookup, read.writeCount, value)
+      if (!this.isOver) this.recordResult(read.lookup, read.writeCount, read.lockCount, value)
       if (read.lookup.kind === 'find') this.missingRows.recordFound(read.lookup.table, read.found as Row[], this.writeCount)
       if (!this.isOver) read.resolve?.(value)
       read.resolve = null
@@ -150,7 +151,12 @@ export class SpeculativeRun extends TableAccess {
   }
 
   protected accept(write: Write): void {
-    this.writes.push(write)
+    const { table, method } = write.shape
+    // A trigger's row may have taken an id from `nextId`. The database would refuse only an insert.
+    const mayMeetTakenId = method !== 'insert' && this.#idCalls?.has(table) === true && isGeneratedByEngine(table)
+    if (mayMeetTakenId && table.isSerializable && this.writes.some(({ shape }) => shape.sideEffectFallback !== null))
+      this.#fallBack('own-write', table)
+    else this.writes.push(write)
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {
@@ -166,7 +172,7 @@ export class SpeculativeRun extends TableAccess {
   #read(lookup: Lookup): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
-      this.#reads.push({ lookup, writeCount: this.writeCount, resolve, found: undefined })
+      this.#reads.push({ lookup, writeCount: this.writeCount, lockCount: this.missingRows.lockCount, resolve, found: undefined })
       this.#wake()
     })
   }

@@ -78,15 +78,15 @@ export abstract class TableAccess {
     this.accept(write)
   }
 
-  /** Called with the result of each table read. `writeCount` is the number of writes that the handler had made when it started the read. */
-  protected recordResult(read: ReadCall, writeCount: number, result: unknown): void {
+  /** Called with the result of each table read. The counts of writes and of locks are those from the start of the read. */
+  protected recordResult(read: ReadCall, writeCount: number, lockCount: number, result: unknown): void {
     const { kind, table } = read
     if (kind === 'find') {
       const { length } = result as Row[]
       this.#foundRows += length
       this.spend(length)
       if (this.#foundRows > foundRowsMax) this.fail(limitError(`found more than ${foundRowsMax} rows`))
-    } else if (kind === 'get') this.missingRows.recordRead(table, read.where, result === null, writeCount)
+    } else if (kind === 'get') this.missingRows.recordRead(table, read.where, result === null, writeCount, lockCount)
     else this.missingRows.recordId(table, result as SqlValue, writeCount)
   }
 

@@ -145,11 +145,12 @@ class DirectAccess extends TableAccess {
       if (this.isOver) return
       this.lockFirst(call.table)
       const { writeCount } = this
+      const { lockCount } = this.missingRows
       this.#pendingReads += 1
       read().then(
         (value) => {
           this.#pendingReads -= 1
-          this.recordResult(call, writeCount, value)
+          this.recordResult(call, writeCount, lockCount, value)
           if (call.kind === 'find') this.missingRows.recordFound(call.table, value as Row[], this.writeCount)
           if (this.isOver) return
           if (call.kind !== 'id') this.ids.afterRead(call.table, [value ?? []].flat() as Row[])

@@ -97,20 +97,42 @@ export function nextIdOn(engine: Engine): void {
     expect(await shop.alone(createsOwn)).toEqual([6])
   })
 
-  it.skipIf(engine === 'postgres')('runs a command again if a trigger gets the reserved id from the engine', async () => {
-    const { handle, runExternal } = await openDatabase(
-      engine,
-      `${autoIncrementSchema(engine)}; create table sale (id integer primary key not null)`,
-    )
-    const shop = await startSteps({ line: table(handle, 'line').key('id'), sale: table(handle, 'sale').key('id') })
+  if (engine === 'postgres') return
+
+  it.each([{}, { triggersSet: [] }])('runs a command again if a trigger gets the reserved id from the engine: %j', async (options) => {
+    const { handle, runExternal } = await openDatabase(engine, `${autoIncrementSchema(engine)}; create table sale (n integer)`)
+    const shop = await startSteps({ line: table(handle, 'line').key('id'), sale: table(handle, 'sale', options) })
     await runExternal('create trigger sold after insert on sale for each row begin insert into line (n) values (100); end')
-    const step: Step = async ({ line, sale }) => {
-      const id = await line.nextId()
-      sale.insert({ id: 1 })
-      line.insert({ id, n: 1 })
+    for (const name of ['insert', 'upsert', 'update', 'delete']) {
+      const step: Step = async ({ line, sale }) => {
+        const id = await line.nextId()
+        sale.insert({ n: 1 })
+        usesOfId[name]?.(line, id)
+      }
+      expect(await shop.batch(step), name).toEqual([null])
+      expect(await runExternal('select n from line where n = 100'), name).toHaveLength(1)
+      await runExternal('update line set n = 0')
     }
-    expect(await shop.batch(step)).toEqual([null])
-    expect(await runExternal('select n from line where n in (1, 100) order by n')).toEqual([{ n: 1 }, { n: 100 }])
+  })
+
+  if (engine !== 'mariadb') return
+
+  it('keeps default times rising after a trigger has taken an id', async () => {
+    const sale = "create table sale (n integer, at datetime(3) not null default now(3), check (at > '2000-01-01'))"
+    const { handle, runExternal } = await openDatabase(engine, `${autoIncrementSchema(engine)}; ${sale}`)
+    const shop = await startSteps({ line: table(handle, 'line').key('id'), sale: table(handle, 'sale') })
+    await runExternal('create trigger sold after insert on sale for each row insert into line (n) select 100 from dual where new.n = 0')
+    const steps = Array.from(
+      { length: 100 },
+      (_, n): Step =>
+        async ({ line, sale }) => {
+          const id = n === 0 ? await line.nextId() : null
+          sale.insert({ n })
+          if (id !== null) line.insert({ id })
+        },
+    )
+    await shop.batch(...steps)
+    expect((await runExternal('select n from sale order by at, n')).map(({ n }) => n)).toEqual([...steps.keys()])
   })
 }
 
