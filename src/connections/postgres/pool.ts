@@ -40,6 +40,9 @@ const idleMsMax = 60_000
  */
 const poolGraceMs = 50
 
+/** An app holds one connection for its lifetime, and one for a batch. */
+export const sharedPoolMin = 3
+
 const clientStates = new WeakMap<object, ClientState>()
 /**
  * Returns an object that identifies the physical connection of `client`. A user-supplied pool may return a new wrapper
@@ -120,16 +123,19 @@ export class ConnectionPool {
 
   /**
    * Creates a pool for one connection like those of a user-supplied pool, for a caller that may already hold that pool's
-   * last connection. A pool that makes its connections in another way cannot be copied, and is shared.
+   * last connection. A pool that makes its connections in its own way is shared instead. Returns null if it is too small.
    */
-  static beside(pool: Pool, options: PoolOptions): ConnectionPool {
-    if (pool.constructor !== Pool || pool.options.Client !== undefined || Object.hasOwn(pool, 'connect'))
-      return ConnectionPool.wrap(pool, options)
+  static beside(pool: Pool, options: PoolOptions): ConnectionPool | null {
+    const shared = ConnectionPool.wrap(pool, options)
+    const isPlain = pool.constructor === Pool && pool.options.Client === undefined
+    if (shared.max >= sharedPoolMin && (!isPlain || Object.hasOwn(pool, 'connect'))) return shared
+    if (!isPlain) return null
     // The app may rotate its credentials. The password is not enumerable.
     const current = (): ClientConfig => ({
       ...pool.options,
       password: pool.options.password,
       connectionTimeoutMillis: options.connectTimeoutMs,
+      keepAlive: true,
     })
     const copy = ConnectionPool.open({ ...pool.options, min: 0, max: 1 }, options, current)
     for (const event of ['connect', 'acquire', 'release', 'remove'] as const)

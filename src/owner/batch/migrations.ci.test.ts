@@ -21,6 +21,8 @@ async function start(isolation: 'read committed' | 'repeatable read', poolMax?: 
   let url = ''
   const { runExternal } = await openDatabase('postgres', schema, 'shop', async (given) => (url = given))
   const pool = new pg.Pool({ connectionString: url, max: poolMax })
+  // Tracing libraries wrap this method.
+  pool.connect = pool.connect.bind(pool)
   afterTest(() => pool.end())
   const shop = postgres('shop', { ...(poolMax === undefined ? { url } : { pool }), isolation })
   const common = { input: z.string(), key: () => 'all', retries: 0, constraints: { '*': 'violation' } }
@@ -195,10 +197,20 @@ it.skipIf(missing !== null)(
     const { runExternal } = await openDatabase('postgres', schema, 'shop', async (given) => (url = given))
     const pool = new pg.Pool({ connectionString: `${url}_missing` })
     afterTest(() => pool.end())
-    const copy = ConnectionPool.beside(pool, { name: 'shop', connectTimeoutMs: 20_000, types: pg.types, statementsMax: 0 })
+    const copy = ConnectionPool.beside(pool, {
+      name: 'shop',
+      connectTimeoutMs: 20_000,
+      types: pg.types,
+      statementsMax: 0,
+    }) as ConnectionPool
     afterTest(() => copy.close())
     pool.options.connectionString = url
     ;(await copy.acquire()).release()
     expect(await runExternal('select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()')).not.toEqual([])
   },
 )
+
+it('refuses a pool that can neither be copied nor spare a connection', async () => {
+  const pool = new (class extends pg.Pool {})({ max: 2 })
+  await expect(postgres('shop', { pool, isolation: 'serializable' }).connect({ runsBatches: true })).rejects.toThrow('needs 3 connections')
+})
