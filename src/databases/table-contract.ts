@@ -140,6 +140,8 @@ export interface TableSchema {
   readonly sequences: ReadonlyMap<string, string> | null
   /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
   readonly autoIncrement?: string | undefined
+  /** True if an insert with a duplicate key may replace the row, or be ignored. */
+  readonly resolvesConflicts?: boolean
 }
 
 export interface TableCatalog {

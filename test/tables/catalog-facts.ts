@@ -97,6 +97,27 @@ const normalisedParent = (mode: string) => ({
   steps: [write('a', 'insert', { id: 1, n: 1 }), write('b', 'insert', { id: 1, n: 7 }), write('a', 'insert', { id: 2, n: -7 })],
 })
 
+const partlyUpserted: CatalogCase = {
+  statements: [
+    'create table b (id integer primary key, n integer, m integer, unique (n, m))',
+    'create table a (id integer primary key, n integer, m integer, foreign key (n, m) references b (n, m) deferrable initially deferred)',
+    'insert into b values (1, 1, 1), (2, 2, 2)',
+    'insert into a values (1, 1, 1)',
+  ],
+  steps: [write('a', 'upsert', { id: 1, m: 9 }), write('b', 'insert', { id: 9, n: 1, m: 9 })],
+  outcomes: ['violation', null],
+}
+const partlyUpsertedParent: CatalogCase = {
+  ...partlyUpserted,
+  steps: [write('a', 'insert', { id: 2, n: 2, m: 9 }), write('b', 'upsert', { id: 2, n: 5, m: 9 }, { insertOnly: ['n'] })],
+}
+const reservedId: Step = async ({ a, b }) => {
+  const id = await a.nextId()
+  b.delete(1)
+  a.insert({ id, n: 1 })
+}
+const countRows: Step = async ({ a }) => accept((await a.find({ n: 1 })).length)
+
 const indexed = ['create table a (id integer primary key, n integer, key (n))', 'insert into a values (1, 1), (2, 2)']
 /** A migration that adds the table `c`, which the app does not declare. */
 const undeclared = (row: string, ...foreignKeys: string[]): string[] => [
@@ -107,6 +128,30 @@ const otherParent = [plain('b'), 'insert into b values (1, 1)']
 
 const cases: Record<Engine, Record<string, CatalogCase>> = {
   sqlite: {
+    'an upsert of a part of a deferred foreign key': partlyUpserted,
+    'an upsert of a part of a referenced key': partlyUpsertedParent,
+    'a key that replaces the row of a trigger': {
+      statements: [
+        'create table a (id integer primary key on conflict replace, n integer)',
+        plain('b'),
+        'insert into b values (1, 1)',
+        'create trigger log after delete on b begin insert into a (n) values (1); end',
+      ],
+      steps: [reservedId, countRows],
+      outcomes: [null, 2],
+    },
+    'a cascade whose trigger takes a reserved id': {
+      statements: [
+        plain('a'),
+        plain('b'),
+        'create table c (n integer references b on delete cascade)',
+        'insert into b values (1, 1)',
+        'insert into c values (1)',
+        'create trigger log after delete on c begin insert into a (n) values (1); end',
+      ],
+      steps: [reservedId],
+      outcomes: [null],
+    },
     'a trigger that reaches a deferred foreign key': {
       statements: [
         plain('a'),

@@ -81,7 +81,8 @@ export class BoundTables {
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
     this.guardedTimes = tables.filter(({ schema }) => hasGuardedTimes(schema)).map(({ insertTimes }) => insertTimes)
     this.triggerMayTakeId =
-      tables.some(({ schema }) => schema.autoIncrement !== undefined) && tables.some(({ schema }) => schema.sideEffects !== null)
+      tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
+      tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)
     this.#tables = tables
     this.#bindings = bindings
   }

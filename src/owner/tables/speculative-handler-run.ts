@@ -151,12 +151,15 @@ export class SpeculativeRun extends TableAccess {
   }
 
   protected accept(write: Write): void {
-    const { table, method } = write.shape
-    // A trigger's row may have taken an id from `nextId`. The database would refuse only an insert.
-    const mayMeetTakenId = method !== 'insert' && this.#idCalls?.has(table) === true && isGeneratedByEngine(table)
-    if (mayMeetTakenId && table.isSerializable && this.writes.some(({ shape }) => shape.sideEffectFallback !== null))
-      this.#fallBack('own-write', table)
+    if (this.#mayChangeRowOfTrigger(write)) this.#fallBack('own-write', write.shape.table)
     else this.writes.push(write)
+  }
+
+  /** Returns true if a trigger's row may have taken an id from `nextId`, and neither `MissingRows` nor the database would notice. */
+  #mayChangeRowOfTrigger({ shape: { table, method } }: Write): boolean {
+    if (this.#idCalls?.has(table) !== true || !isGeneratedByEngine(table) || !table.isSerializable) return false
+    if (table.schema.resolvesConflicts === true) return this.writes.length > 0
+    return method !== 'insert' && this.writes.some(({ shape }) => shape.sideEffectFallback !== null)
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {

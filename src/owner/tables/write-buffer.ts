@@ -184,20 +184,24 @@ class StatementPlan {
   }
 }
 
-/** Returns true if the stored value may not be the value in the write. */
-const isDerived = ({ table, added }: Write['shape'], name: string): boolean =>
-  table.computed.includes(name) || added.some((column) => column.name === name)
+/** Returns true if a column of this key may get another value than the write gives it. */
+function isDerived({ table, method, set, added }: Write['shape'], name: string, key: readonly string[]): boolean {
+  const isNamed = (column: { readonly name: string }): boolean => column.name === name
+  // An upsert may combine a stored row's value with new values of the key's other columns.
+  const mayBeKept = method === 'upsert' && key.length > 1 && !table.key.includes(name) && !set.some(isNamed)
+  return mayBeKept || table.computed.includes(name) || added.some(isNamed)
+}
 
 /** Returns the id under which children find the written row, or null if only the database knows it. */
 export function suppliedParentId({ parent, parentColumns }: ForeignKeyLink, { shape, values }: Write): string | null {
-  return parentColumns.some((name) => isDerived(shape, name)) ? null : idOf(parent, parentColumns, values)
+  return parentColumns.some((name) => isDerived(shape, name, parentColumns)) ? null : idOf(parent, parentColumns, values)
 }
 
 /** Returns the key of the parent row that a new child row refers to, or null if the row refers to no parent. */
 export function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, { shape, values }: Write): Record<string, Predicted> | null {
   const key: Record<string, Predicted> = {}
   for (const [index, name] of columns.entries()) {
-    const column = isDerived(shape, name) ? undefined : child.schema.columns.get(name)
+    const column = isDerived(shape, name, columns) ? undefined : child.schema.columns.get(name)
     const value = values[name]
     const stored = column === undefined ? unknown : value === undefined ? column.defaultValue : column.store(value)
     if (stored === null) return null

@@ -89,6 +89,7 @@ export const tableCatalog: TableCatalog = {
         checks,
       ),
       sequences: null,
+      resolvesConflicts: resolvesConflicts(definitions),
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
   },
@@ -111,10 +112,12 @@ const versionOf = async (database: ReadDatabase): Promise<string> =>
 
 const parseList = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
 
+const resolvesConflicts = (definitions: readonly Definition[]): boolean => definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer))
+
 function sideEffectsOf(objects: readonly Row[], create: string, definitions: readonly Definition[]): string | null {
   if (objects.some(({ type }) => type === 'trigger')) return 'has triggers'
   if (!/^create\s+table/i.test(create)) return 'is a view or a virtual table'
-  return definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer)) ? 'has an ON CONFLICT clause' : null
+  return resolvesConflicts(definitions) ? 'has an ON CONFLICT clause' : null
 }
 
 /**
