@@ -321,8 +321,6 @@ export interface ConnectOptions {
    * lower, it is raised to this value.
    */
   readonly idleMsMin?: number | undefined
-  /** True if the branches may contain several commands. */
-  readonly runsBatches?: boolean | undefined
   /** The name of the app. Migrations and checks use it to distinguish the app's tables from those of other apps. */
   readonly app?: string | undefined
   /** The PostgreSQL schema of a partition's home. It replaces the schema of Headrace's own tables. */

@@ -140,8 +140,8 @@ export interface TableSchema {
   readonly sequences: ReadonlyMap<string, string> | null
   /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
   readonly autoIncrement?: string | undefined
-  /** True if an insert with a duplicate key may replace the row, or be ignored. */
-  readonly resolvesConflicts?: boolean
+  /** True if a rule or an ON CONFLICT clause may skip a write, or turn it into another one. `triggersSet` does not cover that. */
+  readonly rewritesWrites?: boolean
 }
 
 export interface TableCatalog {

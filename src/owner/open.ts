@@ -43,7 +43,7 @@ export function homeOptions({
   previousOwner,
 }: Pick<OpenOwnerOptions, 'definition' | 'dataDir' | 'leaveQueue' | 'stopping' | 'previousOwner'>): HomeOptions {
   const { name, options, home, queue, log } = definition
-  const databases = forBatches(definition)
+  const databases = withIdleTimeouts(definition)
   const from = queue === null ? (log?.engine ?? null) : `${queue.engine}, topic '${commandTopic(name)}'`
   return {
     ...options,
@@ -67,19 +67,15 @@ const callsInARowMax = 4
 const idleSlackMs = 1_000
 
 /**
- * Returns the app's database handles, set up for batches. The timeout for idle transactions has a minimum, so that
- * a database server does not terminate a transaction as idle while the handlers are still within their timeouts.
+ * Returns the app's database handles, set up so that the server's timeout for idle transactions is not below a minimum.
+ * A database server then does not terminate a transaction as idle while the handlers are still within their timeouts.
  */
-function forBatches({ databases, commands, options }: OpenOwnerOptions['definition']): DatabaseHandle[] {
+function withIdleTimeouts({ databases, commands, options }: OpenOwnerOptions['definition']): DatabaseHandle[] {
   const timeoutMs = Math.max(options.handlerTimeoutMs, ...[...commands.values()].map((command) => command.options.timeoutMs ?? 0))
   const idleMsMin = callsInARowMax * timeoutMs + idleSlackMs
   return databases.map((handle) =>
     'connect' in handle
-      ? {
-          ...handle,
-          connect: (connectOptions?: ConnectOptions) =>
-            (handle as ParticipantHandle).connect({ ...connectOptions, idleMsMin, runsBatches: true }),
-        }
+      ? { ...handle, connect: (connectOptions?: ConnectOptions) => (handle as ParticipantHandle).connect({ ...connectOptions, idleMsMin }) }
       : handle,
   )
 }

@@ -116,6 +116,13 @@ const reservedId: Step = async ({ a, b }) => {
   b.delete(1)
   a.insert({ id, n: 1 })
 }
+const replacingLog = [
+  'create table a (id integer primary key on conflict replace, n integer)',
+  plain('b'),
+  'insert into b values (1, 1)',
+  'create trigger log after delete on b begin insert into a (n) values (1); end',
+]
+const ignoredInsert = { staysBatched: true, steps: insertAndRead({ n: 50 }), outcomes: [1, null, 1] }
 const countRows: Step = async ({ a }) => accept((await a.find({ n: 1 })).length)
 
 const indexed = ['create table a (id integer primary key, n integer, key (n))', 'insert into a values (1, 1), (2, 2)']
@@ -131,14 +138,19 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
     'an upsert of a part of a deferred foreign key': partlyUpserted,
     'an upsert of a part of a referenced key': partlyUpsertedParent,
     'a key that replaces the row of a trigger': {
-      statements: [
-        'create table a (id integer primary key on conflict replace, n integer)',
-        plain('b'),
-        'insert into b values (1, 1)',
-        'create trigger log after delete on b begin insert into a (n) values (1); end',
-      ],
+      statements: replacingLog,
       steps: [reservedId, countRows],
       outcomes: [null, 2],
+    },
+    'a key that ignores duplicates, despite triggersSet': {
+      statements: ['create table a (id integer primary key on conflict ignore, n integer)', 'insert into a values (1, 1)'],
+      ...ignoredInsert,
+    },
+    'a key that replaces the row of an earlier trigger': {
+      statements: replacingLog,
+      staysBatched: true,
+      steps: [write('b', 'delete', 1), reservedId, countRows],
+      outcomes: [null, null, 2],
     },
     'a cascade whose trigger takes a reserved id': {
       statements: [
@@ -208,6 +220,10 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
       statements: [plain('b'), deferredChild('a'), 'insert into b values (1), (2)', 'insert into a values (1, 2)'],
       steps: [write('a', 'upsert', { id: 1, n: 1 }, { add: ['n'] }), write('b', 'insert', { id: 3 })],
       outcomes: ['violation', null],
+    },
+    'a rule, despite triggersSet': {
+      statements: [plain('a'), 'insert into a values (1, 1)', 'create rule skip as on insert to a do instead nothing'],
+      ...ignoredInsert,
     },
     'a trigger that sets a unique key': {
       statements: [

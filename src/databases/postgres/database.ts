@@ -3,7 +3,7 @@
  * returned handle connects only on demand.
  */
 import type { PoolConfig } from 'pg'
-import { ConnectionPool, sharedPoolMin } from '../../connections/postgres/pool.ts'
+import { ConnectionPool } from '../../connections/postgres/pool.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { missingUrlError } from '../sql/database-options.ts'
@@ -42,21 +42,14 @@ async function refuseShards(name: string): Promise<never> {
   throw new HeadraceError('option-invalid', `PostgreSQL '${name}' has urls, which only an app with partitions can use. Use url here.`)
 }
 
-function refuseSmallPool(name: string): never {
-  throw new HeadraceError(
-    'option-invalid',
-    `Above 'read committed', the pool of PostgreSQL '${name}' needs ${sharedPoolMin} connections, to notice migrations. Raise its max.`,
-  )
-}
-
 async function connect(name: string, resolved: ResolvedOptions, connectOptions: ConnectOptions): Promise<Participant> {
   const { branchesMax, idleMsMin = 0, app, homeSchema = resolved.headraceSchema } = connectOptions
   const options = { ...resolved, app, headraceSchema: homeSchema, idleTimeoutMs: Math.max(resolved.idleTimeoutMs, idleMsMin) }
   const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const common = { name, connectTimeoutMs, types: columnTypes, statementsMax: options.preparedStatementsMax }
-  const needsCatalogConnection = connectOptions.runsBatches === true && options.isolation !== 'read committed'
+  const needsCatalogConnection = options.isolation !== 'read committed'
   if (pool !== undefined) {
-    const catalog = needsCatalogConnection ? new Connections(ConnectionPool.beside(pool, common) ?? refuseSmallPool(name)) : null
+    const catalog = needsCatalogConnection ? new Connections(ConnectionPool.beside(pool, common)) : null
     return new PostgresParticipant(name, options, new Connections(ConnectionPool.wrap(pool, common), branchesMax), null, catalog)
   }
   if (settings === undefined) throw missingUrlError('PostgreSQL', name)

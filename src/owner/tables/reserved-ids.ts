@@ -61,9 +61,11 @@ export class ReservedIds {
     )
   }
 
-  #check(table: BoundTable, row: Row, isLastCheck: boolean): void {
-    const unused = this.#unused.get(table)
-    if (unused === undefined) return
+  #check(used: BoundTable, row: Row, isLastCheck: boolean): void {
+    // A table may be declared with several keys.
+    const isSame = ({ database, schema }: BoundTable): boolean => database === used.database && schema.identity === used.schema.identity
+    const [table, unused] = [...this.#unused].find(([each]) => isSame(each)) ?? []
+    if (table === undefined || unused === undefined || row[table.key[0] as string] === undefined) return
     const name = nameOf(table, row)
     if (!(isLastCheck ? unused.delete(name) : unused.has(name))) return
     const keys = Array.from({ length: Math.min(this.#gap, gapMin) + 1 }, (_, back) => ({

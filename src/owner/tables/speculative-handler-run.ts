@@ -158,7 +158,6 @@ export class SpeculativeRun extends TableAccess {
   /** Returns true if a trigger's row may have taken an id from `nextId`, and neither `MissingRows` nor the database would notice. */
   #mayChangeRowOfTrigger({ shape: { table, method } }: Write): boolean {
     if (this.#idCalls?.has(table) !== true || !isGeneratedByEngine(table) || !table.isSerializable) return false
-    if (table.schema.resolvesConflicts === true) return this.writes.length > 0
     return method !== 'insert' && this.writes.some(({ shape }) => shape.sideEffectFallback !== null)
   }
 
@@ -190,6 +189,8 @@ export class SpeculativeRun extends TableAccess {
         return this.#fallBack('own-write', write.shape.table)
       if (isOnTable && (kind !== 'get' || write.id === lookup.id)) own.push(write)
     }
+    // The database would not refuse an id that a trigger's row has taken.
+    if (kind === 'id' && table.schema.rewritesWrites === true && isGeneratedByEngine(table)) return this.#fallBack('own-write', table)
     if (kind === 'id')
       return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found))
         ? found

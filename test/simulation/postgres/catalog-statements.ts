@@ -39,6 +39,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     isLockable: true,
     cascades: false,
     deferred: null,
+    rewritesWrites: false,
     hasRowSecurity: false,
     hidesRows: false,
     readsOtherRows: false,

@@ -85,6 +85,7 @@ const describeQuery = (
   'deferred', case when exists (select from pg_trigger where tginitdeferred) and ${writesOtherRows} then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
+  'rewritesWrites', relhasrules and relkind <> 'v',
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
@@ -105,6 +106,7 @@ interface TableDescription {
   /** True if other tables inherit from this table. Unlike partitions, they may repeat its keys. */
   readonly hasInheritors: boolean
   readonly isUtf8: boolean
+  readonly rewritesWrites: boolean
   readonly hasRowSecurity: boolean
   readonly hidesRows: boolean
   readonly readsOtherRows: boolean
@@ -135,6 +137,9 @@ interface TableDescription {
   readonly sideEffects: string | null
 }
 
+/** Removes the conditions that depend on the session's search path from the statement of `verify`. No snapshot affects them. */
+export const withoutNameChecks = (sql: string): string => sql.replace(/to_regclass\(.*?\) = \d+::oid and /g, '')
+
 export const tableCatalog: TableCatalog = {
   missesReplacedRows: ({ isLockable }) => isLockable === true,
 
@@ -148,6 +153,7 @@ export const tableCatalog: TableCatalog = {
       identity,
       version: sideEffects !== null || cascades ? version + table.triggersVersion : version,
       descendants,
+      rewritesWrites: table.rewritesWrites,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,
       readsOtherRows: table.readsOtherRows,

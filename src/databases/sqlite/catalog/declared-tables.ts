@@ -89,7 +89,7 @@ export const tableCatalog: TableCatalog = {
         checks,
       ),
       sequences: null,
-      resolvesConflicts: resolvesConflicts(definitions),
+      rewritesWrites: resolvesConflicts(definitions),
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
   },

@@ -99,6 +99,21 @@ export function nextIdOn(engine: Engine): void {
 
   if (engine === 'postgres') return
 
+  if (engine === 'sqlite')
+    it('notices a taken id in an insert through another declaration of the table', async () => {
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        autoIncrementSchema(engine).replace('primary key', 'primary key on conflict replace'),
+      )
+      const shop = await startSteps(declarationsOf(handle))
+      await shop.alone(async ({ line, byCode }, { databases: { database } }) => {
+        const id = await line.nextId()
+        await database.sql`insert into line (n) values (100)`
+        byCode.insert({ id, code: 1 })
+      })
+      expect(await runExternal('select id from line')).toHaveLength(2)
+    })
+
   it.each([{}, { triggersSet: [] }])('runs a command again if a trigger gets the reserved id from the engine: %j', async (options) => {
     const { handle, runExternal } = await openDatabase(engine, `${autoIncrementSchema(engine)}; create table sale (n integer)`)
     const shop = await startSteps({ line: table(handle, 'line').key('id'), sale: table(handle, 'sale', options) })
