@@ -40,9 +40,6 @@ const idleMsMax = 60_000
  */
 const poolGraceMs = 50
 
-/** An app holds one connection for its lifetime, and one for a batch. */
-export const sharedPoolMin = 3
-
 const clientStates = new WeakMap<object, ClientState>()
 /**
  * Returns an object that identifies the physical connection of `client`. A user-supplied pool may return a new wrapper
@@ -92,12 +89,12 @@ export class ConnectionPool {
     guardPoolErrors(pool)
   }
 
-  /** Creates a pool that Headrace owns. Connections are opened on demand, with the settings that `current` then returns. */
-  static open(config: PoolConfig, options: PoolOptions, current?: () => ClientConfig): ConnectionPool {
+  /** Creates a pool that Headrace owns. Connections are opened on demand. */
+  static open(config: PoolConfig, options: PoolOptions, Base = Client): ConnectionPool {
     const clients = new Set<Client>()
-    class TrackedClient extends Client {
+    class TrackedClient extends Base {
       constructor(settings?: ClientConfig) {
-        super(current?.() ?? settings)
+        super(settings)
         clients.add(this)
         this.once('end', () => clients.delete(this))
       }
@@ -122,25 +119,19 @@ export class ConnectionPool {
   }
 
   /**
-   * Creates a pool for one connection like those of a user-supplied pool, for a caller that may already hold that pool's
-   * last connection. A pool that makes its connections in its own way is shared instead. Returns null if it is too small.
+   * Creates a pool for one connection to the database of a user-supplied pool, for a caller that may already hold that
+   * pool's last connection. An object that only imitates a pool reveals no settings, and is shared.
    */
-  static beside(pool: Pool, options: PoolOptions): ConnectionPool | null {
-    const shared = ConnectionPool.wrap(pool, options)
-    const isPlain = pool.constructor === Pool && pool.options.Client === undefined
-    if (shared.max >= sharedPoolMin && (!isPlain || Object.hasOwn(pool, 'connect'))) return shared
-    if (!isPlain) return null
-    // The app may rotate its credentials. The password is not enumerable.
-    const current = (): ClientConfig => ({
-      ...pool.options,
-      password: pool.options.password,
-      connectionTimeoutMillis: options.connectTimeoutMs,
-      keepAlive: true,
-    })
-    const copy = ConnectionPool.open({ ...pool.options, min: 0, max: 1 }, options, current)
-    for (const event of ['connect', 'acquire', 'release', 'remove'] as const)
-      for (const listener of pool.listeners(event)) copy.#pool.on(event as 'connect', listener as () => void)
-    return copy
+  static beside(pool: Pool, options: PoolOptions): ConnectionPool {
+    const { Client: Base } = pool as { readonly Client?: typeof Client }
+    if (Base === undefined || pool.options === undefined) return ConnectionPool.wrap(pool, options)
+    class CurrentClient extends Base {
+      constructor(settings?: ClientConfig) {
+        // The app may rotate its credentials. The password is not enumerable.
+        super({ ...pool.options, password: pool.options.password, ...settings })
+      }
+    }
+    return ConnectionPool.open({ max: 1 }, options, CurrentClient)
   }
 
   /** True if Headrace created the pool, so that no other code uses its sessions. */

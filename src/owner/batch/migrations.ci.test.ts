@@ -20,9 +20,10 @@ const trigger = (body: string, kind = 'trigger'): string =>
 async function start(isolation: 'read committed' | 'repeatable read', poolMax?: number) {
   let url = ''
   const { runExternal } = await openDatabase('postgres', schema, 'shop', async (given) => (url = given))
-  const pool = new pg.Pool({ connectionString: url, max: poolMax })
-  // Tracing libraries wrap this method.
-  pool.connect = pool.connect.bind(pool)
+  const pool = new (class extends pg.Pool {})({ connectionString: url, max: poolMax })
+  // Only the sessions of this pool find the tables.
+  pool.on('connect', (client) => void client.query('set search_path = public'))
+  if (poolMax !== undefined) await runExternal(`alter database ${new URL(url).pathname.slice(1)} set search_path = tenant`)
   afterTest(() => pool.end())
   const shop = postgres('shop', { ...(poolMax === undefined ? { url } : { pool }), isolation })
   const common = { input: z.string(), key: () => 'all', retries: 0, constraints: { '*': 'violation' } }
@@ -202,15 +203,10 @@ it.skipIf(missing !== null)(
       connectTimeoutMs: 20_000,
       types: pg.types,
       statementsMax: 0,
-    }) as ConnectionPool
+    })
     afterTest(() => copy.close())
     pool.options.connectionString = url
     ;(await copy.acquire()).release()
     expect(await runExternal('select from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()')).not.toEqual([])
   },
 )
-
-it('refuses a pool that can neither be copied nor spare a connection', async () => {
-  const pool = new (class extends pg.Pool {})({ max: 2 })
-  await expect(postgres('shop', { pool, isolation: 'serializable' }).connect({ runsBatches: true })).rejects.toThrow('needs 3 connections')
-})

@@ -10,7 +10,7 @@ import type { PipelineStatement, Result } from '../../../connections/postgres/pi
 import { entryOf } from '../../../std/collections/entry-of.ts'
 import { isCatalogQuery, mentionedIn } from '../../sql/table-schema.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
-import { isDescribeQuery } from '../catalog/declared-tables.ts'
+import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
 import { cachedPart } from '../system-tables/statements.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
@@ -207,8 +207,9 @@ export class CommandScope {
     return Array.from(texts, checkPart)
   }
 
+  /** The version checks, in a form that any session can run. */
   get versionChecks(): readonly PipelineStatement[] {
-    return Array.from(this.#versionChecks, checkPart)
+    return Array.from(this.#versionChecks, (text) => checkPart(withoutNameChecks(text)))
   }
 
   #useFacts(): TriggerFacts {

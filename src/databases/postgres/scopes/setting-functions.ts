@@ -59,7 +59,7 @@ export class SettingFunctions {
       const found = result.then(({ rows }) => rows).catch(() => null)
       for (const name of due) this.#lookups.set(name, { startedAt, found })
     }
-    const lookups = await Promise.all(names.map((name) => this.#lookups.get(name)?.found ?? null))
+    const lookups = await Promise.all(names.map(async (name) => this.#lookups.get(name)?.found ?? null))
     const rows = lookups.flatMap((found, index) => found?.filter(({ root }) => root === names[index]) ?? [])
     if (lookups.includes(null) || rows.some((row) => row['changes_settings'] === true)) return { changesSettings: true, probe: null }
     const own = rows.filter(({ version }) => version !== null)
