@@ -72,7 +72,7 @@ export type PredictedRow = Readonly<Record<string, Predicted>>
 export class BoundTables {
   /** The times of the tables that have a guarded default. See `insert-times.ts`. */
   readonly guardedTimes: readonly InsertTimes[]
-  /** See `reserved-ids.ts`. */
+  /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
   readonly #tables: readonly BoundTable[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */

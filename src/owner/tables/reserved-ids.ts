@@ -22,10 +22,16 @@ export const idValue = (id: bigint): number | bigint => (id <= Number.MAX_SAFE_I
 
 export const isGeneratedByEngine = ({ schema, key }: BoundTable): boolean => schema.autoIncrement === key[0]
 
+interface ReservedId {
+  readonly table: BoundTable
+  /** The table's ids that still need checks. The value tells whether a write has created the row, and is null before any write. */
+  readonly ids: Map<string, Promise<boolean> | null>
+  readonly name: string
+}
+
 /** The ids of one run of a command that runs alone. */
 export class ReservedIds {
-  /** The ids for which the run has not created a row with `tables`. */
-  readonly #unused = new Map<BoundTable, Set<string>>()
+  readonly #ids = new Map<BoundTable, ReservedId['ids']>()
   readonly #checks: Promise<BoundTable | null>[] = []
   readonly #reruns: { idCollisions: number }
   readonly #gap: number
@@ -38,16 +44,33 @@ export class ReservedIds {
   async next(table: BoundTable): Promise<number | bigint> {
     const count = isGeneratedByEngine(table) ? this.#gap + 1 : 1
     const id = (await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, count)).at(-1) as bigint
-    if (isGeneratedByEngine(table)) entryOf(this.#unused, table, () => new Set<string>()).add(String(id))
+    if (isGeneratedByEngine(table)) entryOf(this.#ids, table, () => new Map()).set(String(id), null)
     return idValue(id)
   }
 
   afterRead(table: BoundTable, rows: readonly Row[]): void {
-    for (const row of rows) this.#check(table, row, true)
+    for (const row of rows) {
+      const id = this.#idIn(table, row)
+      if (id === null) continue
+      this.#check(id)
+      id.ids.delete(id.name)
+    }
   }
 
-  beforeWrite({ shape, values }: Write): void {
-    this.#check(shape.table, values, shape.createsRows)
+  /** Checks the write's id, and then calls `send`. */
+  write({ shape, values }: Write, send: () => void): void {
+    const id = this.#idIn(shape.table, values)
+    if (id !== null) this.#check(id)
+    send()
+    if (id === null || !shape.createsRows) return
+    const { table, ids, name } = id
+    // A trigger or an ON CONFLICT clause may skip the row, and an upsert by another key may meet a row with another id.
+    if (table.schema.sideEffects === null && (shape.method === 'insert' || isGeneratedByEngine(shape.table))) ids.delete(name)
+    else
+      ids.set(
+        name,
+        rowsAt(id, 1).then(({ length }) => length > 0),
+      )
   }
 
   /** Throws if the run has met a row to which the engine may have given one of the ids. */
@@ -61,23 +84,26 @@ export class ReservedIds {
     )
   }
 
-  #check(used: BoundTable, row: Row, isLastCheck: boolean): void {
-    // A table may be declared with several keys.
-    const isSame = ({ database, schema }: BoundTable): boolean => database === used.database && schema.identity === used.schema.identity
-    const [table, unused] = [...this.#unused].find(([each]) => isSame(each)) ?? []
-    if (table === undefined || unused === undefined || row[table.key[0] as string] === undefined) return
-    const name = nameOf(table, row)
-    if (!(isLastCheck ? unused.delete(name) : unused.has(name))) return
-    const keys = Array.from({ length: Math.min(this.#gap, gapMin) + 1 }, (_, back) => ({
-      [table.key[0] as string]: idValue(BigInt(name) - BigInt(back)),
-    }))
-    const collides = (rows: Row[]): boolean => rows.some((each) => nameOf(table, each) === name) && (this.#gap === 0 || rows.length > 1)
-    // The batch records a failed statement.
-    this.#checks.push(
-      select(table, keys).then(
-        (rows) => (collides(rows) ? table : null),
-        () => null,
-      ),
-    )
+  #idIn(used: BoundTable, row: Row): ReservedId | null {
+    for (const [table, ids] of this.#ids) {
+      // A table may be declared with several keys.
+      if (table.database !== used.database || table.schema.identity !== used.schema.identity) continue
+      const name = row[table.key[0] as string] === undefined ? '' : nameOf(table, row)
+      if (ids.has(name)) return { table, ids, name }
+    }
+    return null
   }
+
+  #check(id: ReservedId): void {
+    const { table, ids, name } = id
+    const collides = (rows: Row[]): boolean => rows.some((each) => nameOf(table, each) === name) && (this.#gap === 0 || rows.length > 1)
+    const found = Promise.all([ids.get(name), rowsAt(id, Math.min(this.#gap, gapMin) + 1)])
+    this.#checks.push(found.then(([isOwn, rows]) => (isOwn !== true && collides(rows) ? table : null)))
+  }
+}
+
+/** Reads the rows with this id and the ids just below it. The batch records a failed statement. */
+function rowsAt({ table, name }: ReservedId, count: number): Promise<Row[]> {
+  const keys = Array.from({ length: count }, (_, back) => ({ [table.key[0] as string]: idValue(BigInt(name) - BigInt(back)) }))
+  return select(table, keys).catch(() => [])
 }

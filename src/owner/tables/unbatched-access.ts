@@ -116,10 +116,11 @@ class DirectAccess extends TableAccess {
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
     this.lockFirst(shape.table)
-    this.ids.beforeWrite(write)
-    // An earlier lock on the key may belong to a table of another search path.
-    if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
-    this.statements.push(sendAndCount(write).catch(() => undefined))
+    this.ids.write(write, () => {
+      // An earlier lock on the key may belong to a table of another search path.
+      if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
+      this.statements.push(sendAndCount(write).catch(() => undefined))
+    })
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {

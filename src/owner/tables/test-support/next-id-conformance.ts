@@ -99,6 +99,19 @@ export function nextIdOn(engine: Engine): void {
 
   if (engine === 'postgres') return
 
+  it('keeps protecting an id after a write that has stored no row with it', async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    await runExternal('insert into line (code, n) values (7, 0)')
+    await shop.alone(async ({ line, byCode }, { databases: { database } }) => {
+      const id = await line.nextId()
+      byCode.upsert({ id, code: 7, n: 1 })
+      await database.sql`insert into line (n) values (100)`
+      line.update(id, { n: 2 })
+    })
+    expect(await runExternal('select n from line order by id')).toEqual([{ n: 1 }, { n: 100 }])
+  })
+
   if (engine === 'sqlite')
     it('notices a taken id in an insert through another declaration of the table', async () => {
       const { handle, runExternal } = await openDatabase(
