@@ -24,8 +24,8 @@ export const isGeneratedByEngine = ({ schema, key }: BoundTable): boolean => sch
 
 interface ReservedId {
   readonly table: BoundTable
-  /** The table's ids that still need checks. The value tells whether a write has created the row, and is null before any write. */
-  readonly ids: Map<string, Promise<boolean> | null>
+  /** By the id: true while its row is known to be the handler's own. */
+  readonly ids: Map<string, boolean | Promise<boolean>>
   readonly name: string
 }
 
@@ -44,7 +44,7 @@ export class ReservedIds {
   async next(table: BoundTable): Promise<number | bigint> {
     const count = isGeneratedByEngine(table) ? this.#gap + 1 : 1
     const id = (await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, count)).at(-1) as bigint
-    if (isGeneratedByEngine(table)) entryOf(this.#ids, table, () => new Map()).set(String(id), null)
+    if (isGeneratedByEngine(table)) entryOf(this.#ids, table, () => new Map()).set(String(id), false)
     return idValue(id)
   }
 
@@ -53,7 +53,7 @@ export class ReservedIds {
       const id = this.#idIn(table, row)
       if (id === null) continue
       this.#check(id)
-      id.ids.delete(id.name)
+      id.ids.set(id.name, true)
     }
   }
 
@@ -62,15 +62,16 @@ export class ReservedIds {
     const id = this.#idIn(shape.table, values)
     if (id !== null) this.#check(id)
     send()
-    if (id === null || !shape.createsRows) return
+    if (id === null) return
     const { table, ids, name } = id
-    // A trigger or an ON CONFLICT clause may skip the row, and an upsert by another key may meet a row with another id.
-    if (table.schema.sideEffects === null && (shape.method === 'insert' || isGeneratedByEngine(shape.table))) ids.delete(name)
-    else
-      ids.set(
-        name,
-        rowsAt(id, 1).then(({ length }) => length > 0),
-      )
+    const { sideEffects, rewritesWrites } = table.schema
+    if (shape.method === 'delete') ids.set(name, false)
+    if (!shape.createsRows || ids.get(name) === true) return
+    if (sideEffects === null && (shape.method === 'insert' || isGeneratedByEngine(shape.table))) ids.set(name, true)
+    // The id may be taken during the write, and the database would not refuse that.
+    else if (shape.method === 'upsert' || rewritesWrites === true) this.#check(id)
+    // A trigger may skip the row.
+    else ids.set(name, hasRow(id))
   }
 
   /** Throws if the run has met a row to which the engine may have given one of the ids. */
@@ -97,7 +98,8 @@ export class ReservedIds {
   #check(id: ReservedId): void {
     const { table, ids, name } = id
     const collides = (rows: Row[]): boolean => rows.some((each) => nameOf(table, each) === name) && (this.#gap === 0 || rows.length > 1)
-    const found = Promise.all([ids.get(name), rowsAt(id, Math.min(this.#gap, gapMin) + 1)])
+    if (ids.get(name) === true) return
+    const found = Promise.all([Promise.resolve(ids.get(name)), rowsAt(id, Math.min(this.#gap, gapMin) + 1)])
     this.#checks.push(found.then(([isOwn, rows]) => (isOwn !== true && collides(rows) ? table : null)))
   }
 }
@@ -107,3 +109,5 @@ function rowsAt({ table, name }: ReservedId, count: number): Promise<Row[]> {
   const keys = Array.from({ length: count }, (_, back) => ({ [table.key[0] as string]: idValue(BigInt(name) - BigInt(back)) }))
   return select(table, keys).catch(() => [])
 }
+
+const hasRow = async (id: ReservedId): Promise<boolean> => (await rowsAt(id, 1)).length > 0

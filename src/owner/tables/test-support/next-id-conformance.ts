@@ -112,6 +112,33 @@ export function nextIdOn(engine: Engine): void {
     expect(await runExternal('select n from line order by id')).toEqual([{ n: 1 }, { n: 100 }])
   })
 
+  const log = (event: string): string => `create trigger log ${event} on line when new.n = 1 begin insert into line (n) values (100); end`
+  const takers: Record<string, [migration: string, step: Step]> = {
+    "the upsert's own trigger": [log('before insert'), ({ line }, { id }) => line.upsert({ id, n: 1 })],
+    'the trigger of an upsert by another key': [log('after update'), ({ byCode }, { id }) => byCode.upsert({ id, code: 7, n: 1 })],
+    'SQL after a delete': [
+      'select 1',
+      async ({ line }, { id, database }) => {
+        line.insert({ id })
+        line.delete(id)
+        await database.sql`insert into line (n) values (100)`
+      },
+    ],
+  }
+
+  if (engine === 'sqlite')
+    it.each(Object.entries(takers))('changes no row that gets the reserved id through %s', async (_, [migration, step]) => {
+      const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+      const shop = await startSteps(declarationsOf(handle))
+      for (const statement of ['insert into line (code, n) values (7, 0)', migration]) await runExternal(statement)
+      const outcomes = await shop.alone(async (tables, { databases: { database } }) => {
+        const id = await tables.line.nextId()
+        await step(tables, { id, database })
+        tables.line.update(id, { n: 2 })
+      })
+      expect([outcomes, await runExternal('select n from line where n = 100')]).toEqual([[null], [{ n: 100 }]])
+    })
+
   if (engine === 'sqlite')
     it('notices a taken id in an insert through another declaration of the table', async () => {
       const { handle, runExternal } = await openDatabase(
