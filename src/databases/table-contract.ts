@@ -140,6 +140,8 @@ export interface TableSchema {
   readonly sequences: ReadonlyMap<string, string> | null
   /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
   readonly autoIncrement?: string | undefined
+  /** True on SQLite if a trigger may insert into the table. On MySQL, a write's triggers cannot write its own table. */
+  readonly isFilledByTrigger?: boolean
   /** True if a rule or an ON CONFLICT clause may skip a write, or turn it into another one. `triggersSet` does not cover that. */
   readonly rewritesWrites?: boolean
 }

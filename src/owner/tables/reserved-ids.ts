@@ -11,7 +11,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
-import { select, type Write } from './row-writes.ts'
+import { keyOf, select, type Write } from './row-writes.ts'
 
 /** The size of the first gap, and the number of ids that are checked at the end of every gap. */
 const gapMin = 8
@@ -64,14 +64,16 @@ export class ReservedIds {
     send()
     if (id === null) return
     const { table, ids, name } = id
-    const { sideEffects, rewritesWrites } = table.schema
+    const { sideEffects, rewritesWrites, isFilledByTrigger } = table.schema
+    const isUpsert = shape.method === 'upsert'
     if (shape.method === 'delete') ids.set(name, false)
     if (!shape.createsRows || ids.get(name) === true) return
-    if (sideEffects === null && (shape.method === 'insert' || isGeneratedByEngine(shape.table))) ids.set(name, true)
-    // The id may be taken during the write, and the database would not refuse that.
-    else if (shape.method === 'upsert' || rewritesWrites === true) this.#check(id)
-    // A trigger may skip the row.
-    else ids.set(name, hasRow(id))
+    const isByOtherKey = isUpsert && !isGeneratedByEngine(shape.table)
+    if (sideEffects === null && !isByOtherKey) ids.set(name, true)
+    // The write's own trigger may take the id, and the database would not refuse that.
+    else if (sideEffects !== null && isFilledByTrigger === true && (isUpsert || rewritesWrites === true)) this.#check(id)
+    // A trigger may skip the row, and an upsert by another key may meet a row with another id.
+    else ids.set(name, hasId(id, isByOtherKey ? select(shape.table, [keyOf(shape.table, values)]) : rowsAt(id, 1)))
   }
 
   /** Throws if the run has met a row to which the engine may have given one of the ids. */
@@ -110,4 +112,8 @@ function rowsAt({ table, name }: ReservedId, count: number): Promise<Row[]> {
   return select(table, keys).catch(() => [])
 }
 
-const hasRow = async (id: ReservedId): Promise<boolean> => (await rowsAt(id, 1)).length > 0
+const hasId = ({ table, name }: ReservedId, rows: Promise<Row[]>): Promise<boolean> =>
+  rows.then(
+    (found) => found.some((row) => nameOf(table, row) === name),
+    () => false,
+  )

@@ -4,7 +4,7 @@
  */
 import { isDate } from '../../../std/date.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
-import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
+import { runQuery, columnSchemasOf, mentionedIn, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
@@ -14,7 +14,7 @@ import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
-    const [version, columns, objects, indexes, parents, cascading, deferred] = await Promise.all([
+    const [version, columns, objects, indexes, parents, cascading, deferred, triggers] = await Promise.all([
       versionOf(database),
       database.sql`select * from pragma_table_xinfo(${name}) where hidden <> 1`,
       database.sql`select type, sql from sqlite_master where tbl_name = ${name} collate nocase and sql is not null`,
@@ -27,6 +27,7 @@ export const tableCatalog: TableCatalog = {
           and (on_delete not in ('NO ACTION', 'RESTRICT') or on_update not in ('NO ACTION', 'RESTRICT'))`,
       database.sql`select distinct ${name} collate nocase in (t.name, link."table") as is_own
         from sqlite_master as t, pragma_foreign_key_list(t.name) link where type = 'table' and sql like '%initially%deferred%'`,
+      database.sql`select sql from sqlite_master where type = 'trigger'`,
     ])
     if (columns.length === 0) return null
     const sqlOf = (type: string): string[] => objects.filter((each) => each['type'] === type).map(({ sql }) => String(sql))
@@ -89,6 +90,7 @@ export const tableCatalog: TableCatalog = {
         checks,
       ),
       sequences: null,
+      isFilledByTrigger: mentionedIn(triggers.flatMap(({ sql }) => String(sql).match(/\binto\b[^;]*/gi) ?? []))(name),
       rewritesWrites: resolvesConflicts(definitions),
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }

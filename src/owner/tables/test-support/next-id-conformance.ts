@@ -112,6 +112,21 @@ export function nextIdOn(engine: Engine): void {
     expect(await runExternal('select n from line order by id')).toEqual([{ n: 1 }, { n: 100 }])
   })
 
+  it('leaves no gap for an upsert that creates its row, by any key and next to a trigger', async () => {
+    const { handle, runExternal } = await openDatabase(engine, `${autoIncrementSchema(engine)}; create table audit (n integer)`)
+    const shop = await startSteps(declarationsOf(handle))
+    await runExternal('create trigger note after insert on line for each row begin insert into audit values (1); end')
+    const create =
+      (name: string): Step =>
+      async (tables) => {
+        const id = await tables.line.nextId()
+        tables[name].upsert({ id, code: id })
+        tables.line.update(id, { n: 1 })
+        return accept(id)
+      }
+    expect(await shop.alone(create('line'), create('byCode'), create('line'))).toEqual([1, 2, 3])
+  })
+
   const log = (event: string): string => `create trigger log ${event} on line when new.n = 1 begin insert into line (n) values (100); end`
   const takers: Record<string, [migration: string, step: Step]> = {
     "the upsert's own trigger": [log('before insert'), ({ line }, { id }) => line.upsert({ id, n: 1 })],
