@@ -142,7 +142,7 @@ export interface TableSchema {
   readonly autoIncrement?: string | undefined
   /** True on SQLite if a trigger may insert into the table. On MySQL, a write's triggers cannot write its own table. */
   readonly isFilledByTrigger?: boolean
-  /** True if a rule or an ON CONFLICT clause may skip a write, or turn it into another one. `triggersSet` does not cover that. */
+  /** True if a rule, ON CONFLICT or RAISE(IGNORE) may skip a write, or turn it into another one. `triggersSet` does not cover that. */
   readonly rewritesWrites?: boolean
 }
 

@@ -90,8 +90,8 @@ export const tableCatalog: TableCatalog = {
         checks,
       ),
       sequences: null,
-      isFilledByTrigger: mentionedIn(triggers.flatMap(({ sql }) => String(sql).match(/\binto\b[^;]*/gi) ?? []))(name),
-      rewritesWrites: resolvesConflicts(definitions),
+      isFilledByTrigger: mentionedIn(triggers.flatMap(({ sql }) => insertTargetsIn(String(sql))))(name),
+      rewritesWrites: resolvesConflicts(definitions) || sqlOf('trigger').some((sql) => raiseIgnore.test(sql)),
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
   },
@@ -113,6 +113,16 @@ const versionOf = async (database: ReadDatabase): Promise<string> =>
   String((await database.sql`select schema_version from pragma_schema_version`)[0]?.['schema_version'])
 
 const parseList = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
+
+const spaceOrComments = String.raw`(?:\s|--.*\n|/\*(?:(?!\*/)[\s\S])*\*/)*`
+const raiseIgnore = new RegExp(String.raw`\braise${spaceOrComments}\(${spaceOrComments}ignore`, 'i')
+const insertTarget = new RegExp(
+  String.raw`\binto\b(?=${spaceOrComments}((?:"[^"]*")+|(?:'[^']*')+|(?:\x60[^\x60]*\x60)+|\[[^\]]*\]|[^\s(]+))`,
+  'gi',
+)
+
+/** Also searches strings and comments, because a needless match only costs a second run. */
+const insertTargetsIn = (trigger: string): string[] => Array.from(trigger.matchAll(insertTarget), ([, target = '']) => target)
 
 const resolvesConflicts = (definitions: readonly Definition[]): boolean => definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer))
 

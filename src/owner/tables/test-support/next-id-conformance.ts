@@ -115,7 +115,7 @@ export function nextIdOn(engine: Engine): void {
   it('leaves no gap for an upsert that creates its row, by any key and next to a trigger', async () => {
     const { handle, runExternal } = await openDatabase(engine, `${autoIncrementSchema(engine)}; create table audit (n integer)`)
     const shop = await startSteps(declarationsOf(handle))
-    await runExternal('create trigger note after insert on line for each row begin insert into audit values (1); end')
+    await runExternal("create trigger note after insert on line for each row begin insert into audit values (length('line')); end")
     const create =
       (name: string): Step =>
       async (tables) => {
@@ -127,10 +127,12 @@ export function nextIdOn(engine: Engine): void {
     expect(await shop.alone(create('line'), create('byCode'), create('line'))).toEqual([1, 2, 3])
   })
 
-  const log = (event: string): string => `create trigger log ${event} on line when new.n = 1 begin insert into line (n) values (100); end`
+  const log = (event: string, more = ''): string =>
+    `create trigger log ${event} on line when new.n = 1 begin insert into /* ; */ line (n) values (100); ${more} end`
   const takers: Record<string, [migration: string, step: Step]> = {
     "the upsert's own trigger": [log('before insert'), ({ line }, { id }) => line.upsert({ id, n: 1 })],
     'the trigger of an upsert by another key': [log('after update'), ({ byCode }, { id }) => byCode.upsert({ id, code: 7, n: 1 })],
+    'a trigger that replaces the insert': [log('before insert', 'select raise(ignore);'), ({ line }, { id }) => line.insert({ id, n: 1 })],
     'SQL after a delete': [
       'select 1',
       async ({ line }, { id, database }) => {
