@@ -3,14 +3,16 @@
  * the handler's own SQL (`databases/sql/id-reservation.ts`). After such a *collision*, the command runs again, and leaves
  * a *gap* of unused ids before each new id.
  *
- * The handler's SQL may also have inserted the id on purpose. The gap tells the two cases apart, because the engine's
- * counter fills the end of the gap before it reaches the id.
+ * The handler's SQL may also have inserted the id on purpose. If its text does not show that (`explicit-ids.ts`), the
+ * gap tells the two cases apart, because the engine's counter fills the end of the gap before it reaches the id.
  */
 import type { Row } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import type { HandlerWrite } from '../batch/closable-database-handles.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
+import { insertsId } from './explicit-ids.ts'
 import { keyOf, select, type Write } from './row-writes.ts'
 
 /** The size of the first gap, and the number of ids that are checked at the end of every gap. */
@@ -74,6 +76,16 @@ export class ReservedIds {
     else if (sideEffects !== null && isFilledByTrigger === true && (isUpsert || rewritesWrites === true)) this.#check(id)
     // A trigger may skip the row, and an upsert by another key may meet a row with another id.
     else ids.set(name, hasId(id, isByOtherKey ? select(shape.table, [keyOf(shape.table, values)]) : rowsAt(id, 1)))
+  }
+
+  /** Call this when the handler has sent a statement of its own. */
+  afterSql(databaseName: string | undefined, write: () => HandlerWrite): void {
+    for (const [table, ids] of this.#ids) {
+      if (table.databaseName !== databaseName) continue
+      const call = write()
+      for (const [name, isOwn] of ids)
+        if (isOwn === false && insertsId(table, name, call)) ids.set(name, hasId({ table, ids, name }, rowsAt({ table, ids, name }, 1)))
+    }
   }
 
   /** Throws if the run has met a row to which the engine may have given one of the ids. */

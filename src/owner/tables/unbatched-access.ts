@@ -2,8 +2,10 @@
  * Accesses tables without batching, so each call is one statement. Queries use this access, and so does a command that
  * runs alone under a savepoint.
  */
+import type { Handles } from '../../app/command.ts'
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row } from '../../databases/contract.ts'
+import type { ClosableHandles } from '../batch/closable-database-handles.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
@@ -44,18 +46,19 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
 
 /**
  * Calls a handler and sends each of its writes immediately. The batch records a failed write, so the handler never sees
- * that error. `hasSql` is true if the handler can also write with SQL.
+ * that error. `sql` is null unless the handler can also write with SQL.
  *
  * Resolves with a function that checks the run, and then returns what the handler has returned, or throws what it threw.
  */
 export async function runDirectly<T>(
   bindings: readonly Binding[],
-  hasSql: boolean,
+  sql: { readonly handles: ClosableHandles; readonly declared: Handles } | null,
   reruns: Reruns,
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
-  const missingRows = new MissingRows(hasSql, reruns.isTrial)
+  const missingRows = new MissingRows(sql !== null, reruns.isTrial)
   const access = new DirectAccess(missingRows, reruns)
+  if (sql !== null) sql.handles.observer = (alias, write) => access.ids.afterSql(sql.declared[alias]?.name, write)
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise

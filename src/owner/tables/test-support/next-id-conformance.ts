@@ -2,6 +2,7 @@
 import { expect, it } from 'vitest'
 import { temporaryFolder } from '../../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../../test/support/tables.ts'
+import type { Database } from '../../../databases/contract.ts'
 import { accept, type DatabaseHandle, reject, type Tables, table } from '../../../index.ts'
 
 export const keeps: Step = async ({ line }) => accept(await line.nextId())
@@ -98,6 +99,27 @@ export function nextIdOn(engine: Engine): void {
   })
 
   if (engine === 'postgres') return
+
+  it("leaves no gap if the handler's own SQL inserts the id, but not for another column with that value", async () => {
+    const { handle } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    const inserts: ((database: Database, id: number) => Promise<unknown>)[] = [
+      (database, id) => database.sql`insert into line (n, id) values (${0}, ${id})`,
+      (database, id) => database.sql`insert into line select ${id}, null, count(*) from line`,
+      (database, id) => database.run({ sql: 'insert into line (id) values (?)', params: [id] }),
+      (database, id) => database.insertMany('line', [{ id }]),
+      (database, id) => database.sql`insert into line (id, n) values (null, ${id})`,
+    ]
+    const steps = inserts.map(
+      (insert): Step =>
+        async ({ line }, { databases: { database } }) => {
+          const id = await line.nextId()
+          await insert(database, id)
+          return accept((await line.get(id))?.id ?? null)
+        },
+    )
+    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, null])
+  })
 
   it('keeps protecting an id after a write that has stored no row with it', async () => {
     const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
