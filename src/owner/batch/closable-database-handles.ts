@@ -21,7 +21,7 @@ export type HandlerWrite =
   | { readonly parts: readonly string[]; readonly values: readonly unknown[] }
 
 /** Called after a call has been sent. `alias` is the handle's name in the command's `databases`. */
-export type WriteObserver = (alias: string, write: () => HandlerWrite) => void
+export type WriteObserver = (alias: string, write: () => HandlerWrite, result: Promise<unknown>) => void
 
 export interface ClosableHandles {
   observer: WriteObserver | null
@@ -36,8 +36,8 @@ export function createClosableHandles(databases: Readonly<Record<string, Databas
   let isOpen = true
   let lateReads = 0
   const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
-  function observed<T>(alias: string, result: T, write: () => HandlerWrite): T {
-    closable.observer?.(alias, write)
+  function observed<T extends Promise<unknown>>(alias: string, result: T, write: () => HandlerWrite): T {
+    closable.observer?.(alias, write, result)
     return result
   }
   const handleOf = (alias: string, database: Database): Database => ({

@@ -1,20 +1,27 @@
-/** Recognises the call with which a handler's own SQL inserts an id on purpose. A miss only costs a rerun (`reserved-ids.ts`). */
-import type { Row } from '../../databases/contract.ts'
-import { mentionedIn } from '../../databases/sql/table-schema.ts'
+/**
+ * Finds the ids that a handler's own SQL inserts on purpose. It recognises only calls that either store these ids or
+ * fail. A miss only costs a rerun (`reserved-ids.ts`).
+ */
 import type { HandlerWrite } from '../batch/closable-database-handles.ts'
 import type { BoundTable } from './declared-table-registry.ts'
 
-const idMark = '\0'
+const insertPattern = /^\s*insert\s+into\s+([^\s(]+)\s*(?:\(([^)]*)\))?\s*(values|select)\b(.*)/is
+const maySkipRows = /\b(select|on\s+conflict|on\s+duplicate|group|having|limit|over|except|intersect)\b|--|\/\*|#/i
+/** Without GROUP BY, an aggregate gives exactly one row. */
+const isAggregate = (select: string): boolean => /\b(sum|count|avg)\s*\(/i.test(select)
 
-export function insertsId({ schema, key: [column = ''] }: BoundTable, id: string, write: HandlerWrite): boolean {
-  const isId = (value: unknown): boolean => typeof value !== 'object' && String(value) === id
-  if ('rows' in write) return write.table === schema.name && write.rows.some((row: Row) => isId(row[column]))
-  const text = write.parts.reduce((sql, part, index) => sql + (isId(write.values[index - 1]) ? idMark : '?') + part)
-  // Any other form may leave a row with that id in place.
-  if (!/^\s*insert\s+into\b/i.test(text) || /\bon\s+(conflict|duplicate)\b/i.test(text)) return false
-  const [, target = '', columns, rest = ''] = /\binto\s+([^\s(]+)\s*(?:\(([^)]*)\))?(.*)/is.exec(text) ?? []
-  if (!mentionedIn([target])(schema.name)) return false
-  const position = (columns?.split(',') ?? [...schema.columns.keys()]).findIndex((name) => mentionedIn([name])(column))
-  const rowStart = String.raw`(?:^\s*values\s*\(|\)\s*,\s*\(|^\s*select\s)`
-  return position >= 0 && new RegExp(String.raw`${rowStart}(?:[^,()'"]*,){${position}}\s*${idMark}\s*(?:[,)]|from\b|$)`, 'i').test(rest)
+const unquoted = (name: string): string => name.trim().replace(/["`]/g, '')
+
+export function explicitIds({ schema, key: [column = ''] }: BoundTable, write: HandlerWrite): unknown[] {
+  if (schema.rewritesWrites === true) return []
+  if ('rows' in write) return write.table === schema.name ? write.rows.map((row) => row[column]) : []
+  const text = write.parts.reduce((sql, part, index) => `${sql}\0${index - 1}\0${part}`)
+  const [, target = '', columns, source = '', rest = ''] = insertPattern.exec(text) ?? []
+  const isSelect = source.toLowerCase() === 'select'
+  if (unquoted(target) !== schema.name || maySkipRows.test(rest) || (isSelect && !isAggregate(rest))) return []
+  const position = (columns?.split(',').map(unquoted) ?? [...schema.columns.keys()]).indexOf(column)
+  if (position < 0) return []
+  const rowStart = isSelect ? '^' : String.raw`(?:^|\)\s*,)\s*\(`
+  const idPattern = new RegExp(String.raw`${rowStart}(?:[^,()'"]*,){${position}}\s*\0(\d+)\0\s*(?=[,)]|from\b)`, 'gi')
+  return Array.from(rest.matchAll(idPattern), ([, index]) => write.values[Number(index)])
 }

@@ -12,7 +12,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HandlerWrite } from '../batch/closable-database-handles.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
-import { insertsId } from './explicit-ids.ts'
+import { explicitIds } from './explicit-ids.ts'
 import { keyOf, select, type Write } from './row-writes.ts'
 
 /** The size of the first gap, and the number of ids that are checked at the end of every gap. */
@@ -79,12 +79,10 @@ export class ReservedIds {
   }
 
   /** Call this when the handler has sent a statement of its own. */
-  afterSql(databaseName: string | undefined, write: () => HandlerWrite): void {
+  afterSql(databaseName: string | undefined, write: () => HandlerWrite, result: Promise<unknown>): void {
     for (const [table, ids] of this.#ids) {
       if (table.databaseName !== databaseName) continue
-      const call = write()
-      for (const [name, isOwn] of ids)
-        if (isOwn === false && insertsId(table, name, call)) ids.set(name, hasId({ table, ids, name }, rowsAt({ table, ids, name }, 1)))
+      for (const name of explicitIds(table, write()).map(String)) if (ids.get(name) === false) ids.set(name, succeeds(result))
     }
   }
 
@@ -129,3 +127,5 @@ const hasId = ({ table, name }: ReservedId, rows: Promise<Row[]>): Promise<boole
     (found) => found.some((row) => nameOf(table, row) === name),
     () => false,
   )
+
+const succeeds = (result: Promise<unknown>): Promise<boolean> => result.then(() => true).catch(() => false)

@@ -58,7 +58,7 @@ export async function runDirectly<T>(
 ): Promise<(context: CheckContext) => Promise<T>> {
   const missingRows = new MissingRows(sql !== null, reruns.isTrial)
   const access = new DirectAccess(missingRows, reruns)
-  if (sql !== null) sql.handles.observer = (alias, write) => access.ids.afterSql(sql.declared[alias]?.name, write)
+  if (sql !== null) sql.handles.observer = (alias, ...call) => access.ids.afterSql(sql.declared[alias]?.name, ...call)
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise

@@ -114,7 +114,7 @@ const versionOf = async (database: ReadDatabase): Promise<string> =>
 
 const parseList = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
 
-const spaceOrComments = String.raw`(?:\s|--.*\n|/\*(?:(?!\*/)[\s\S])*\*/)*`
+const spaceOrComments = String.raw`(?:\s|--[^\n]*\n|/\*(?:(?!\*/)[\s\S])*\*/)*`
 const raiseIgnore = new RegExp(String.raw`\braise${spaceOrComments}\(${spaceOrComments}ignore`, 'i')
 const insertTarget = new RegExp(
   String.raw`\binto\b(?=${spaceOrComments}((?:"[^"]*")+|(?:'[^']*')+|(?:\x60[^\x60]*\x60)+|\[[^\]]*\]|[^\s(]+))`,

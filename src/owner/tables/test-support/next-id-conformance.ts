@@ -100,7 +100,7 @@ export function nextIdOn(engine: Engine): void {
 
   if (engine === 'postgres') return
 
-  it("leaves no gap if the handler's own SQL inserts the id, but not for another column with that value", async () => {
+  it("leaves no gap if the handler's own SQL inserts the id, but not if it may store no row with it", async () => {
     const { handle } = await openDatabase(engine, autoIncrementSchema(engine))
     const shop = await startSteps(declarationsOf(handle))
     const inserts: ((database: Database, id: number) => Promise<unknown>)[] = [
@@ -109,6 +109,10 @@ export function nextIdOn(engine: Engine): void {
       (database, id) => database.run({ sql: 'insert into line (id) values (?)', params: [id] }),
       (database, id) => database.insertMany('line', [{ id }]),
       (database, id) => database.sql`insert into line (id, n) values (null, ${id})`,
+      async (database, id) => {
+        await database.sql`insert into line (n) values (100)`
+        await database.sql`insert into line (id, n) select ${id}, n from line where n < 0`
+      },
     ]
     const steps = inserts.map(
       (insert): Step =>
@@ -118,7 +122,7 @@ export function nextIdOn(engine: Engine): void {
           return accept((await line.get(id))?.id ?? null)
         },
     )
-    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, null])
+    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, null, null])
   })
 
   it('keeps protecting an id after a write that has stored no row with it', async () => {
@@ -150,7 +154,7 @@ export function nextIdOn(engine: Engine): void {
   })
 
   const log = (event: string, more = ''): string =>
-    `create trigger log ${event} on line when new.n = 1 begin insert into /* ; */ line (n) values (100); ${more} end`
+    `create trigger log ${event} on line when new.n = 1 begin insert into /* ; */ -- log\r\n line (n) values (100); ${more} end`
   const takers: Record<string, [migration: string, step: Step]> = {
     "the upsert's own trigger": [log('before insert'), ({ line }, { id }) => line.upsert({ id, n: 1 })],
     'the trigger of an upsert by another key': [log('after update'), ({ byCode }, { id }) => byCode.upsert({ id, code: 7, n: 1 })],
