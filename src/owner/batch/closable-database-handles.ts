@@ -15,8 +15,9 @@ import { templateOf } from '../../databases/sql/compiled-queries.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 
-/** A call that may insert rows. */
+/** A call that may insert or delete rows. */
 export type HandlerWrite =
+  | { readonly deletesFrom: string }
   | { readonly table: string; readonly rows: readonly Row[] }
   | { readonly parts: readonly string[]; readonly values: readonly unknown[] }
 
@@ -57,7 +58,7 @@ export function createClosableHandles(databases: Readonly<Record<string, Databas
     updateMany: (...args) => (isOpen ? database.updateMany(...args) : rejectAsClosed()),
     addMany: (...args) => (isOpen ? database.addMany(...args) : rejectAsClosed()),
     upsertMany: (...args) => (isOpen ? database.upsertMany(...args) : rejectAsClosed()),
-    deleteIn: (...args) => (isOpen ? database.deleteIn(...args) : rejectAsClosed()),
+    deleteIn: (...args) => (isOpen ? observed(alias, database.deleteIn(...args), () => ({ deletesFrom: args[0] })) : rejectAsClosed()),
   })
   const handles: Record<string, Database> = {}
   for (const [name, database] of Object.entries(databases)) handles[name] = handleOf(name, database)

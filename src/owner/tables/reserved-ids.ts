@@ -12,7 +12,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HandlerWrite } from '../batch/closable-database-handles.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
-import { explicitIds } from './explicit-ids.ts'
+import { explicitIds, mayDeleteRows } from './explicit-ids.ts'
 import { keyOf, select, type Write } from './row-writes.ts'
 
 /** The size of the first gap, and the number of ids that are checked at the end of every gap. */
@@ -53,9 +53,7 @@ export class ReservedIds {
   afterRead(table: BoundTable, rows: readonly Row[]): void {
     for (const row of rows) {
       const id = this.#idIn(table, row)
-      if (id === null) continue
-      this.#check(id)
-      id.ids.set(id.name, true)
+      if (id !== null) this.#check(id)
     }
   }
 
@@ -64,6 +62,8 @@ export class ReservedIds {
     const id = this.#idIn(shape.table, values)
     if (id !== null) this.#check(id)
     send()
+    if (id === null && shape.method === 'delete' && !isGeneratedByEngine(shape.table))
+      for (const [table, ids] of this.#ids) if (isSameTable(table, shape.table)) disown(ids)
     if (id === null) return
     const { table, ids, name } = id
     const { sideEffects, rewritesWrites, isFilledByTrigger } = table.schema
@@ -82,7 +82,9 @@ export class ReservedIds {
   afterSql(databaseName: string | undefined, write: () => HandlerWrite, result: Promise<unknown>): void {
     for (const [table, ids] of this.#ids) {
       if (table.databaseName !== databaseName) continue
-      for (const name of explicitIds(table, write()).map(String)) if (ids.get(name) === false) ids.set(name, succeeds(result))
+      const call = write()
+      if (mayDeleteRows(table, call)) disown(ids)
+      for (const name of explicitIds(table, call).map(String)) if (ids.get(name) === false) ids.set(name, succeeds(result))
     }
   }
 
@@ -99,8 +101,7 @@ export class ReservedIds {
 
   #idIn(used: BoundTable, row: Row): ReservedId | null {
     for (const [table, ids] of this.#ids) {
-      // A table may be declared with several keys.
-      if (table.database !== used.database || table.schema.identity !== used.schema.identity) continue
+      if (!isSameTable(table, used)) continue
       const name = row[table.key[0] as string] === undefined ? '' : nameOf(table, row)
       if (ids.has(name)) return { table, ids, name }
     }
@@ -114,6 +115,14 @@ export class ReservedIds {
     const found = Promise.all([Promise.resolve(ids.get(name)), rowsAt(id, Math.min(this.#gap, gapMin) + 1)])
     this.#checks.push(found.then(([isOwn, rows]) => (isOwn !== true && collides(rows) ? table : null)))
   }
+}
+
+/** A table may be declared with several keys. */
+const isSameTable = (a: BoundTable, b: BoundTable): boolean => a.database === b.database && a.schema.identity === b.schema.identity
+
+/** SQLite gives the id of a deleted row to the next row. */
+function disown(ids: ReservedId['ids']): void {
+  for (const name of ids.keys()) ids.set(name, false)
 }
 
 /** Reads the rows with this id and the ids just below it. The batch records a failed statement. */

@@ -155,18 +155,23 @@ export function nextIdOn(engine: Engine): void {
 
   const log = (event: string, more = ''): string =>
     `create trigger log ${event} on line when new.n = 1 begin insert into /* ; */ -- log\r\n line (n) values (100); ${more} end`
+  const reusesId = (remove: Step): [string, Step] => [
+    'select 1',
+    async (tables, context) => {
+      tables.line.insert({ id: context.id, code: 8 })
+      await remove(tables, context)
+      await context.database.sql`insert into line (n) values (100)`
+    },
+  ]
   const takers: Record<string, [migration: string, step: Step]> = {
     "the upsert's own trigger": [log('before insert'), ({ line }, { id }) => line.upsert({ id, n: 1 })],
     'the trigger of an upsert by another key': [log('after update'), ({ byCode }, { id }) => byCode.upsert({ id, code: 7, n: 1 })],
     'a trigger that replaces the insert': [log('before insert', 'select raise(ignore);'), ({ line }, { id }) => line.insert({ id, n: 1 })],
-    'SQL after a delete': [
-      'select 1',
-      async ({ line }, { id, database }) => {
-        line.insert({ id })
-        line.delete(id)
-        await database.sql`insert into line (n) values (100)`
-      },
-    ],
+    'SQL after a delete': reusesId(({ line }, { id }) => line.delete(id)),
+    'SQL after a delete by another key': reusesId(({ byCode }) => byCode.delete(8)),
+    'SQL after a delete by SQL': reusesId((_, { database }) => database.sql`delete from line where code = 8`),
+    'SQL after deleteIn': reusesId((_, { database }) => database.deleteIn('line', 'code', [8])),
+    'SQL after a delete during a read': reusesId(({ line }, { id }) => Promise.all([line.get(id), line.delete(id)])),
   }
 
   if (engine === 'sqlite')
