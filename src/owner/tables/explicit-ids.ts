@@ -7,24 +7,42 @@ import type { HandlerWrite } from '../batch/closable-database-handles.ts'
 import type { BoundTable } from './declared-table-registry.ts'
 
 const insertPattern = /^\s*insert\s+into\s+([^\s(]+)\s*(?:\(([^)]*)\))?\s*(values|select)\b(.*)/is
-const maySkipRows = /\b(select|on\s+conflict|on\s+duplicate|group|having|limit|over|except|intersect)\b|--|\/\*|#/i
+const maySkipRows = /\b(select|on\s+conflict|on\s+duplicate|group|having|limit|offset|fetch|over|except|intersect)\b|--|\/\*|#/i
 /** Without GROUP BY, an aggregate gives exactly one row. */
 const isAggregate = (select: string): boolean => /\b(sum|count|avg)\s*\(/i.test(select)
 
 const unquoted = (name: string): string => name.trim().replace(/["`]/g, '')
 
-export function explicitIds({ schema, key: [column = ''] }: BoundTable, write: HandlerWrite): unknown[] {
+export function explicitIds({ schema, computed, key: [column = ''] }: BoundTable, write: HandlerWrite): unknown[] {
   if (schema.rewritesWrites === true || 'deletesFrom' in write) return []
   if ('rows' in write) return write.table === schema.name ? write.rows.map((row) => row[column]) : []
   const text = write.parts.reduce((sql, part, index) => `${sql}\0${index - 1}\0${part}`)
-  const [, target = '', columns, source = '', rest = ''] = insertPattern.exec(text) ?? []
+  const [, target = '', columns, source = '', quoted = ''] = insertPattern.exec(text) ?? []
+  // A backslash may escape a quote, and VALUES leaves out generated columns.
+  if (quoted.includes('\\') || (columns === undefined && computed.length > 0)) return []
+  const rest = quoted.replace(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]/g, '?')
+  const selectList = rest.replace(/\bfrom\b.*/is, '')
   const isSelect = source.toLowerCase() === 'select'
-  if (unquoted(target) !== schema.name || maySkipRows.test(rest) || (isSelect && !isAggregate(rest))) return []
+  if (unquoted(target) !== schema.name || maySkipRows.test(rest) || (isSelect && !isAggregate(selectList))) return []
   const position = (columns?.split(',').map(unquoted) ?? [...schema.columns.keys()]).indexOf(column)
-  if (position < 0) return []
-  const rowStart = isSelect ? '^' : String.raw`(?:^|\)\s*,)\s*\(`
-  const idPattern = new RegExp(String.raw`${rowStart}(?:[^,()'"]*,){${position}}\s*\0(\d+)\0\s*(?=[,)]|from\b)`, 'gi')
-  return Array.from(rest.matchAll(idPattern), ([, index]) => write.values[Number(index)])
+  return rowsIn(isSelect ? `(${selectList})` : rest).flatMap((row) => {
+    const [before, index, ...after] = (row[position] ?? '').trim().split('\0')
+    return before === '' && after.length === 1 && after[0] === '' ? [write.values[Number(index)]] : []
+  })
+}
+
+/** Returns the expressions in each outermost pair of parentheses. */
+function rowsIn(sql: string): string[][] {
+  const rows: string[][] = []
+  let row = ['']
+  let depth = 0
+  for (const [token] of sql.matchAll(/[(),]|[^(),]+/g)) {
+    if (token === '(' && ++depth === 1) row = ['']
+    else if (token === ')' && --depth === 0) rows.push(row)
+    else if (token === ',' && depth === 1) row.push('')
+    else if (depth > 0) row[row.length - 1] += token
+  }
+  return rows
 }
 
 export function mayDeleteRows({ schema }: BoundTable, write: HandlerWrite): boolean {

@@ -63,7 +63,7 @@ export class ReservedIds {
     if (id !== null) this.#check(id)
     send()
     if (id === null && shape.method === 'delete' && !isGeneratedByEngine(shape.table))
-      for (const [table, ids] of this.#ids) if (isSameTable(table, shape.table)) disown(ids)
+      for (const [table, ids] of this.#ids) if (isSameTable(table, shape.table)) disown(table, ids)
     if (id === null) return
     const { table, ids, name } = id
     const { sideEffects, rewritesWrites, isFilledByTrigger } = table.schema
@@ -83,7 +83,7 @@ export class ReservedIds {
     for (const [table, ids] of this.#ids) {
       if (table.databaseName !== databaseName) continue
       const call = write()
-      if (mayDeleteRows(table, call)) disown(ids)
+      if (mayDeleteRows(table, call)) disown(table, ids)
       for (const name of explicitIds(table, call).map(String)) if (ids.get(name) === false) ids.set(name, succeeds(result))
     }
   }
@@ -120,9 +120,9 @@ export class ReservedIds {
 /** A table may be declared with several keys. */
 const isSameTable = (a: BoundTable, b: BoundTable): boolean => a.database === b.database && a.schema.identity === b.schema.identity
 
-/** SQLite gives the id of a deleted row to the next row. */
-function disown(ids: ReservedId['ids']): void {
-  for (const name of ids.keys()) ids.set(name, false)
+/** SQLite gives the id of a deleted row to the next row. MySQL, whose transactions are never serializable here, does not. */
+function disown({ isSerializable }: BoundTable, ids: ReservedId['ids']): void {
+  if (isSerializable) for (const name of ids.keys()) ids.set(name, false)
 }
 
 /** Reads the rows with this id and the ids just below it. The batch records a failed statement. */

@@ -111,8 +111,9 @@ export function nextIdOn(engine: Engine): void {
       (database, id) => database.sql`insert into line (id, n) values (null, ${id})`,
       async (database, id) => {
         await database.sql`insert into line (n) values (100)`
-        await database.sql`insert into line (id, n) select ${id}, n from line where n < 0`
+        await database.sql`insert into line (id, n) select ${id}, length('count (x)') from line where n < 0`
       },
+      (database, id) => database.sql`insert into line (id, code, n) values (null, abs(100), (${id}))`,
     ]
     const steps = inserts.map(
       (insert): Step =>
@@ -122,7 +123,7 @@ export function nextIdOn(engine: Engine): void {
           return accept((await line.get(id))?.id ?? null)
         },
     )
-    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, null, null])
+    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, null, null, null])
   })
 
   it('keeps protecting an id after a write that has stored no row with it', async () => {
