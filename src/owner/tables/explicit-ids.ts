@@ -6,7 +6,7 @@ import { mentionedIn } from '../../databases/sql/table-schema.ts'
 import type { HandlerWrite } from '../batch/closable-database-handles.ts'
 import type { BoundTable } from './declared-table-registry.ts'
 
-const insertPattern = /^\s*insert\s+into\s+([^\s(]+)\s*(?:\(([^)]*)\))?\s*(values|select)\b(.*)/is
+const insertPattern = /^\s*insert\s+into\s+([^\s(]+)\s*(?:\(([\w\s,"`]*)\))?\s*(values|select)\b(.*)/is
 const maySkipRows = /\b(select|on\s+conflict|on\s+duplicate|group|having|limit|offset|fetch|over|except|intersect)\b|--|\/\*|#/i
 /** Without GROUP BY, an aggregate gives exactly one row. */
 const isAggregate = (select: string): boolean => /\b(sum|count|avg)\s*\(/i.test(select)
@@ -20,13 +20,15 @@ export function explicitIds({ schema, computed, key: [column = ''] }: BoundTable
   const [, target = '', columns, source = '', quoted = ''] = insertPattern.exec(text) ?? []
   // A backslash may escape a quote, and VALUES leaves out generated columns.
   if (quoted.includes('\\') || (columns === undefined && computed.length > 0)) return []
-  const rest = quoted.replace(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]/g, '?')
+  const rest = quoted.replace(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]/g, '?').replace(/\breturning\b.*/is, '')
   const selectList = rest.replace(/\bfrom\b.*/is, '')
   const isSelect = source.toLowerCase() === 'select'
   if (unquoted(target) !== schema.name || maySkipRows.test(rest) || (isSelect && !isAggregate(selectList))) return []
-  const position = (columns?.split(',').map(unquoted) ?? [...schema.columns.keys()]).indexOf(column)
+  const names = columns?.split(',').map(unquoted) ?? [...schema.columns.keys()]
   return rowsIn(isSelect ? `(${selectList})` : rest).flatMap((row) => {
-    const [before, index, ...after] = (row[position] ?? '').trim().split('\0')
+    // A `*` may stand for several columns.
+    if (row.length !== names.length) return []
+    const [before, index, ...after] = (row[names.indexOf(column)] ?? '').trim().split('\0')
     return before === '' && after.length === 1 && after[0] === '' ? [write.values[Number(index)]] : []
   })
 }

@@ -114,6 +114,8 @@ export function nextIdOn(engine: Engine): void {
         await database.sql`insert into line (id, n) select ${id}, length('count (x)') from line where n < 0`
       },
       (database, id) => database.sql`insert into line (id, code, n) values (null, abs(100), (${id}))`,
+      (database, id) => database.sql`insert into line (n /* a, b */, id, code) values (1, null, ${id})`,
+      (database, id) => database.sql`insert into line (id, n) values (null, 1) returning coalesce(${id}, id)`,
     ]
     const steps = inserts.map(
       (insert): Step =>
@@ -123,7 +125,7 @@ export function nextIdOn(engine: Engine): void {
           return accept((await line.get(id))?.id ?? null)
         },
     )
-    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, null, null, null])
+    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, ...Array(5).fill(null)])
   })
 
   it('keeps protecting an id after a write that has stored no row with it', async () => {
