@@ -38,7 +38,11 @@ export function createClosableHandles(databases: Readonly<Record<string, Databas
   let lateReads = 0
   const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
   function observed<T extends Promise<unknown>>(alias: string, result: T, write: () => HandlerWrite): T {
-    closable.observer?.(alias, write, result)
+    try {
+      closable.observer?.(alias, write, result)
+    } catch {
+      // The call's arguments are invalid, which its result reports.
+    }
     return result
   }
   const handleOf = (alias: string, database: Database): Database => ({

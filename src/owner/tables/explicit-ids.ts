@@ -20,12 +20,13 @@ export function explicitIds({ schema, computed, key: [column = ''] }: BoundTable
   const [, target = '', columns, source = '', quoted = ''] = insertPattern.exec(text) ?? []
   // A backslash may escape a quote, and VALUES leaves out generated columns.
   if (quoted.includes('\\') || (columns === undefined && computed.length > 0)) return []
-  const rest = quoted.replace(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]/g, '?').replace(/\breturning\b.*/is, '')
+  const rest = quoted.replace(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]/g, '?')
   const selectList = rest.replace(/\bfrom\b.*/is, '')
   const isSelect = source.toLowerCase() === 'select'
   if (unquoted(target) !== schema.name || maySkipRows.test(rest) || (isSelect && !isAggregate(selectList))) return []
   const names = columns?.split(',').map(unquoted) ?? [...schema.columns.keys()]
-  return rowsIn(isSelect ? `(${selectList})` : rest).flatMap((row) => {
+  if (new Set(names.filter((name) => schema.columns.has(name))).size !== names.length) return []
+  return rowsIn(isSelect ? `(${selectList})` : rest.replace(/\breturning\b.*/is, '')).flatMap((row) => {
     // A `*` may stand for several columns.
     if (row.length !== names.length) return []
     const [before, index, ...after] = (row[names.indexOf(column)] ?? '').trim().split('\0')

@@ -101,7 +101,7 @@ export function nextIdOn(engine: Engine): void {
   if (engine === 'postgres') return
 
   it("leaves no gap if the handler's own SQL inserts the id, but not if it may store no row with it", async () => {
-    const { handle } = await openDatabase(engine, autoIncrementSchema(engine))
+    const { handle } = await openDatabase(engine, `${autoIncrementSchema(engine)}; create table flag (\`returning\` integer)`)
     const shop = await startSteps(declarationsOf(handle))
     const inserts: ((database: Database, id: number) => Promise<unknown>)[] = [
       (database, id) => database.sql`insert into line (n, id) values (${0}, ${id})`,
@@ -116,6 +116,11 @@ export function nextIdOn(engine: Engine): void {
       (database, id) => database.sql`insert into line (id, code, n) values (null, abs(100), (${id}))`,
       (database, id) => database.sql`insert into line (n /* a, b */, id, code) values (1, null, ${id})`,
       (database, id) => database.sql`insert into line (id, n) values (null, 1) returning coalesce(${id}, id)`,
+      async (database, id) => {
+        await database.sql`insert into line (n) values (100)`
+        if (engine === 'mariadb')
+          await database.sql`insert into line (id, n) select ${id}, count(*) from flag where flag.returning = 1 group by flag.returning`
+      },
     ]
     const steps = inserts.map(
       (insert): Step =>
@@ -125,7 +130,7 @@ export function nextIdOn(engine: Engine): void {
           return accept((await line.get(id))?.id ?? null)
         },
     )
-    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, ...Array(5).fill(null)])
+    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, ...Array(6).fill(null)])
   })
 
   it('keeps protecting an id after a write that has stored no row with it', async () => {
