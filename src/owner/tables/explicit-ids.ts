@@ -7,14 +7,16 @@ import type { HandlerWrite } from '../batch/closable-database-handles.ts'
 import type { BoundTable } from './declared-table-registry.ts'
 
 const insertPattern = /^\s*insert\s+into\s+([^\s(]+)\s*(?:\(([\w\s,"`]*)\))?\s*(values|select)\b(.*)/is
-const maySkipRows = /\b(select|on\s+conflict|on\s+duplicate|group|having|limit|offset|fetch|over|except|intersect)\b|--|\/\*|#/i
-/** Without GROUP BY, an aggregate gives exactly one row. */
-const isAggregate = (select: string): boolean => /\b(sum|count|avg)\s*\(/i.test(select)
+const maySkipRows = /\b(select|on\s+conflict|on\s+duplicate|group|order|having|limit|offset|fetch|over|except|intersect)\b|--|\/\*|#/i
+/** Without GROUP BY, an aggregate gives exactly one row. It counts only as a whole item of a list without other calls. */
+const isAggregate = (select: string): boolean =>
+  select.includes('(') && select.split(',').every((item) => /^([^()]*|(sum|count|avg)\([^()]*\))$/i.test(item.trim()))
 
 const unquoted = (name: string): string => name.trim().replace(/["`]/g, '')
 
-export function explicitIds({ schema, computed, key: [column = ''] }: BoundTable, write: HandlerWrite): unknown[] {
-  if (schema.rewritesWrites === true || 'deletesFrom' in write) return []
+export function explicitIds({ schema, computed, isSerializable, key: [column = ''] }: BoundTable, write: HandlerWrite): unknown[] {
+  // A trigger of MySQL may replace the id.
+  if (schema.rewritesWrites === true || (schema.sideEffects !== null && !isSerializable) || 'deletesFrom' in write) return []
   if ('rows' in write) return write.table === schema.name ? write.rows.map((row) => row[column]) : []
   const text = write.parts.reduce((sql, part, index) => `${sql}\0${index - 1}\0${part}`)
   const [, target = '', columns, source = '', quoted = ''] = insertPattern.exec(text) ?? []

@@ -228,6 +228,19 @@ export function nextIdOn(engine: Engine): void {
 
   if (engine !== 'mariadb') return
 
+  it("does not trust an id in the handler's SQL that a trigger may replace", async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    await runExternal('create trigger renumber before insert on line for each row set new.id = null')
+    await shop.alone(async ({ line }, { databases: { database } }) => {
+      const id = await line.nextId()
+      await database.sql`insert into line (n) values (100)`
+      await database.sql`insert into line (id, n) values (${id}, 1)`
+      line.update(id, { n: 7 })
+    })
+    expect(await runExternal('select n from line order by id')).toEqual([{ n: 100 }, { n: 1 }])
+  })
+
   it('keeps default times rising after a trigger has taken an id', async () => {
     const sale = "create table sale (n integer, at datetime(3) not null default now(3), check (at > '2000-01-01'))"
     const { handle, runExternal } = await openDatabase(engine, `${autoIncrementSchema(engine)}; ${sale}`)
