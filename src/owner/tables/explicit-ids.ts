@@ -53,5 +53,6 @@ function rowsIn(sql: string): string[][] {
 export function mayDeleteRows({ schema }: BoundTable, write: HandlerWrite): boolean {
   if ('rows' in write) return false
   const text = 'parts' in write ? write.parts.join('?') : `delete from ${write.deletesFrom}`
+  if (/^\s*rollback\b/i.test(text)) return true
   return /\b(delete|or\s+replace|replace\s+into)\b/i.test(text) && mentionedIn([text])(schema.name)
 }

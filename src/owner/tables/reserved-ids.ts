@@ -15,8 +15,9 @@ import { type BoundTable, nameOf } from './declared-table-registry.ts'
 import { explicitIds, mayDeleteRows } from './explicit-ids.ts'
 import { keyOf, select, type Write } from './row-writes.ts'
 
-/** The size of the first gap, and the number of ids that are checked at the end of every gap. */
 const gapMin = 8
+/** The second half of a gap is checked, because the engine may use up ids without storing rows. */
+const checkedIdsMax = 1_000
 const collisionsMax = 8
 
 /** Converts an id to the type that the database returns: a number if it is a safe integer, and otherwise a bigint. */
@@ -112,7 +113,8 @@ export class ReservedIds {
     const { table, ids, name } = id
     const collides = (rows: Row[]): boolean => rows.some((each) => nameOf(table, each) === name) && (this.#gap === 0 || rows.length > 1)
     if (ids.get(name) === true) return
-    const found = Promise.all([Promise.resolve(ids.get(name)), rowsAt(id, Math.min(this.#gap, gapMin) + 1)])
+    const checkedIds = Math.min(this.#gap, Math.max(gapMin, this.#gap / 2), checkedIdsMax)
+    const found = Promise.all([Promise.resolve(ids.get(name)), rowsAt(id, checkedIds + 1)])
     this.#checks.push(found.then(([isOwn, rows]) => (isOwn !== true && collides(rows) ? table : null)))
   }
 }

@@ -3,6 +3,7 @@ import { expect, it } from 'vitest'
 import { temporaryFolder } from '../../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../../test/support/tables.ts'
 import type { Database } from '../../../databases/contract.ts'
+import { kyselyFor } from '../../../entries/kysely.ts'
 import { accept, type DatabaseHandle, reject, type Tables, table } from '../../../index.ts'
 
 export const keeps: Step = async ({ line }) => accept(await line.nextId())
@@ -178,6 +179,17 @@ export function nextIdOn(engine: Engine): void {
     'SQL after a delete': reusesId(({ line }, { id }) => line.delete(id)),
     'SQL after a delete by another key': reusesId(({ byCode }) => byCode.delete(8)),
     'SQL after a delete by SQL': reusesId((_, { database }) => database.sql`delete from line where code = 8`),
+    'SQL after a rollback of an ORM': [
+      'select 1',
+      async (_, { id, database, handle }) => {
+        const orm = kyselyFor<{ line: { id: number } }>(handle)(database)
+        await orm
+          .transaction()
+          .execute(async (inner) => Promise.reject(await inner.insertInto('line').values({ id }).execute()))
+          .catch(() => null)
+        await database.sql`insert into line (n) values (100)`
+      },
+    ],
     'SQL after deleteIn': reusesId((_, { database }) => database.deleteIn('line', 'code', [8])),
     'SQL after a delete during a read': reusesId(({ line }, { id }) => Promise.all([line.get(id), line.delete(id)])),
   }
@@ -189,7 +201,7 @@ export function nextIdOn(engine: Engine): void {
       for (const statement of ['insert into line (code, n) values (7, 0)', migration]) await runExternal(statement)
       const outcomes = await shop.alone(async (tables, { databases: { database } }) => {
         const id = await tables.line.nextId()
-        await step(tables, { id, database })
+        await step(tables, { id, database, handle })
         tables.line.update(id, { n: 2 })
       })
       expect([outcomes, await runExternal('select n from line where n = 100')]).toEqual([[null], [{ n: 100 }]])
@@ -227,6 +239,18 @@ export function nextIdOn(engine: Engine): void {
   })
 
   if (engine !== 'mariadb') return
+
+  it('notices a taken id although the engine has used up the ids just below it', async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    await shop.alone(async ({ line }, { databases: { database } }) => {
+      const id = await line.nextId()
+      for (let code = 1; code <= 33; code++)
+        await database.sql`insert ignore into line (code, n) values (${code > 24 && code < 33 ? 1 : code}, 100)`
+      line.update(id, { n: 7 })
+    })
+    expect(await runExternal('select n from line where n = 100')).toHaveLength(25)
+  })
 
   it("does not trust an id in the handler's SQL that a trigger may replace", async () => {
     const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
