@@ -22,7 +22,7 @@ export function isPlainRead(parts: readonly string[]): boolean {
   const statement = text.slice(firstWordIndex(text))
   if (!/^(select|values|table)\b/i.test(statement)) return false
   if (/\b(into|for)\b|\bwith\b[\s\S]*\b(insert|update|delete|merge)\b/i.test(statement)) return false
-  return !/([\w"`\u0080-\uffff]\$*|\*\/|(--|#).*\n)\s*\(/.test(statement.replace(pureCalls, ''))
+  return !/([\w"`\u0080-\uffff]\$*|\*\/|(--|#)[^\n]*\n)\s*\(/.test(statement.replace(pureCalls, ''))
 }
 
 /**

@@ -12,9 +12,9 @@ const harmlessCalls = functionCallPattern(
   current_setting json_agg jsonb_agg json_build_array jsonb_build_array json_build_object jsonb_build_object to_json to_jsonb row_to_json`,
 )
 const insertTarget = /\binsert\s+into\s+(?:"[^"]*"|[\w$.])+(?:\s+as\s+(?:"[^"]*"|\w+))?\s*\(/gi
-const anyCall = /([\w"\u0080-\uffff]\$*|\*\/|--.*\n)\s*\(/
+const anyCall = /([\w"\u0080-\uffff]\$*|\*\/|--[^\n]*\n)\s*\(/
 
-const namedCall = /(?:"([^"]+)"|(?<![\w$\u0080-\uffff])([\w$\u0080-\uffff]+))(?:\s|--.*\n|\/\*(?:(?!\*\/)[\s\S])*\*\/)*\(/g
+const namedCall = /(?:"([^"]+)"|(?<![\w$\u0080-\uffff])([\w$\u0080-\uffff]+))(?:\s|--[^\n]*\n|\/\*(?:(?!\*\/)[\s\S])*\*\/)*\(/g
 
 /**
  * A SQL literal with a regular expression for the source of a function that changes a setting. SET counts only at the
