@@ -140,8 +140,6 @@ export interface TableSchema {
   readonly sequences: ReadonlyMap<string, string> | null
   /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
   readonly autoIncrement?: string | undefined
-  /** True on SQLite if a trigger may insert into the table. On MySQL, a write's triggers cannot write its own table. */
-  readonly isFilledByTrigger?: boolean
   /** True if a rule, ON CONFLICT or RAISE(IGNORE) may skip a write, or turn it into another one. `triggersSet` does not cover that. */
   readonly rewritesWrites?: boolean
 }
@@ -167,8 +165,13 @@ export interface TableCatalog {
    * resolves with the database's time.
    */
   verify(database: ReadDatabase, tables: readonly TableSchema[]): Promise<Clock | undefined>
-  /** Reserves unused values of an integer column, in ascending order. Once the batch has committed, they are never returned again. */
-  nextIds(database: ReadDatabase, table: TableSchema, column: string, count: number): Promise<bigint[]>
+  /**
+   * Reserves unused values of an integer column, in ascending order. Once the batch has committed, they are never returned
+   * again. `onTaken` is called if the engine gives the last value to a row without an id, later in the batch.
+   */
+  nextIds(database: ReadDatabase, table: TableSchema, column: string, count: number, onTaken?: () => void): Promise<bigint[]>
+  /** True if `nextIds` supports `onTaken`. */
+  readonly reportsTakenIds?: boolean
 }
 
 /** The handle of a database that supports `table()`. */

@@ -9,8 +9,8 @@
  * The engine's own counter knows nothing of the mark. Only DDL or a real row could raise it, and a trial row would fire
  * triggers and meet constraints. So while the mark is ahead, the inserts of `tables` number their rows themselves.
  */
-import type { ReadDatabase, Row, SqlValue } from '../contract.ts'
-import type { TableSchema } from '../table-contract.ts'
+import type { Row, SqlValue } from '../contract.ts'
+import type { TableCatalog, TableSchema } from '../table-contract.ts'
 import type { MethodCall, TableCall } from './database-method-calls.ts'
 
 export interface IdColumn {
@@ -20,13 +20,14 @@ export interface IdColumn {
 
 export interface IdRequest extends IdColumn {
   readonly count: number
+  readonly onTaken?: (() => void) | undefined
 }
 
 const request = Symbol('id request')
 const text = 'select the next ids'
 
-export async function nextIds(database: ReadDatabase, table: TableSchema, column: string, count: number): Promise<bigint[]> {
-  const [row] = await database.sql(Object.assign([text], { raw: [text], [request]: { table, column, count } }))
+export const nextIds: TableCatalog['nextIds'] = async (database, table, column, count, onTaken) => {
+  const [row] = await database.sql(Object.assign([text], { raw: [text], [request]: { table, column, count, onTaken } }))
   const first = BigInt(row?.['mark'] as bigint) - BigInt(count - 1)
   return Array.from({ length: count }, (_, index) => first + BigInt(index))
 }

@@ -88,7 +88,7 @@ export class SqliteBatch implements DecidingBatch {
     try {
       if (this.#failure !== null) throw this.#failure
       this.#assertInTransaction()
-      this.#idMarks.restore()
+      this.#idMarks.watcher.dropTriggers()
       return this.#hooks.commit(record, decisions)
     } catch (error) {
       this.#hooks.abort()
@@ -109,8 +109,11 @@ export class SqliteBatch implements DecidingBatch {
     this.#assertActive(`on '${file.name}'`)
     try {
       const request = idRequestOf(method)
-      if (request === undefined) return file.methods.run(skippingReservedIds(file, method))
-      return packRows([markRow(this.#idMarks.reserve(file, request))])
+      if (request !== undefined) return packRows([markRow(this.#idMarks.reserve(file, request))])
+      this.#idMarks.watcher.beforeCall()
+      const result = file.methods.run(skippingReservedIds(file, method))
+      if (method.method === 'sql' && method.orm?.savepoint === 'rollback') this.#idMarks.restore()
+      return result
     } catch (error) {
       this.#failure ??= error
       throw error

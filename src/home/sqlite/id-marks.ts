@@ -8,10 +8,12 @@ import {
   markAfter,
   withIdsAfter,
 } from '../../databases/sql/id-reservation.ts'
+import { hasAutoincrement } from '../../databases/sqlite/catalog/declared-tables.ts'
 import type { PackedCall } from '../../databases/sqlite/methods/database-methods.ts'
 import { type PackedRows, packRows, unpackRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
 import { asciiLowerCase, quoteIdentifier } from '../../std/text/sql-names.ts'
 import type { AppFile } from './file.ts'
+import { IdWatcher } from './id-watcher.ts'
 
 /**
  * Runs at every start, and not as a migration step. Earlier releases ignore the table, so it needs no new version that
@@ -31,6 +33,7 @@ interface Mark {
 }
 
 export class IdMarks {
+  readonly watcher = new IdWatcher()
   readonly #raised = new Map<string, Mark>()
 
   /** Returns the last of the reserved ids. */
@@ -41,17 +44,20 @@ export class IdMarks {
       const mark = { file, request, value: markAfter(used, request.count) }
       store(mark)
       this.#raised.set(key, mark)
+      if (request.onTaken !== undefined && counterNameOf(file, request) === undefined)
+        this.watcher.watch(file.database, request, mark.value, request.onTaken)
       return mark.value
     } catch (error) {
       throw sqliteError(file.name, error)
     }
   }
 
-  /** Stores the marks again, in case a rollback to a savepoint has lowered them. */
+  /** Call this after a rollback to a savepoint, which may have lowered the marks. */
   restore(): void {
     for (const mark of this.#raised.values()) {
       try {
         store(mark)
+        this.watcher.restore(mark.file.database)
       } catch (error) {
         throw sqliteError(mark.file.name, error)
       }
@@ -100,12 +106,12 @@ function store({ file, request, value }: Mark): void {
   if (Number(changes) === 0) file.statement('insert into sqlite_sequence values (?, cast(? as integer))').run(name, mark)
 }
 
-/** Returns the table's name in `sqlite_sequence` if the column may be declared with AUTOINCREMENT. */
+/** Returns the table's name in `sqlite_sequence` if the column is declared with AUTOINCREMENT. */
 function counterNameOf(file: AppFile, { table, column }: IdColumn): string | undefined {
-  if (table.primaryKey.join() !== column) return undefined
-  const query = `select name from sqlite_master where type = 'table' and name = ? collate nocase and sql like '%autoincrement%'
-    and exists (select 1 from sqlite_master where name = 'sqlite_sequence')`
-  return selectText(file, query, table.name)
+  if (table.autoIncrement !== column) return undefined
+  const query = "select name, sql from sqlite_master where type = 'table' and name = ? collate nocase and sql like '%autoincrement%'"
+  const row = file.statement(query).get(table.name)
+  return row !== undefined && hasAutoincrement(String(row['sql'])) ? String(row['name']) : undefined
 }
 
 function selectText(file: AppFile, query: string, ...parameters: string[]): string | undefined {

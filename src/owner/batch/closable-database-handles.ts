@@ -10,22 +10,11 @@
  * terminate the process. However, the rollback waits for calls that are in flight, so a loop of reads must be stopped.
  * After a limited number of late reads, further reads therefore never resolve.
  */
-import type { Database, Row } from '../../databases/contract.ts'
-import { templateOf } from '../../databases/sql/compiled-queries.ts'
+import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 
-/** A call that may insert or delete rows. */
-export type HandlerWrite =
-  | { readonly deletesFrom: string }
-  | { readonly table: string; readonly rows: readonly Row[] }
-  | { readonly parts: readonly string[]; readonly values: readonly unknown[] }
-
-/** Called after a call has been sent. `alias` is the handle's name in the command's `databases`. */
-export type WriteObserver = (alias: string, write: () => HandlerWrite, result: Promise<unknown>) => void
-
 export interface ClosableHandles {
-  observer: WriteObserver | null
   readonly databases: Readonly<Record<string, Database>>
   /** Makes every later call that may write fail with 'transaction-closed'. Such an error does not fail the batch. */
   close(): void
@@ -37,43 +26,27 @@ export function createClosableHandles(databases: Readonly<Record<string, Databas
   let isOpen = true
   let lateReads = 0
   const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
-  function observed<T extends Promise<unknown>>(alias: string, result: T, write: () => HandlerWrite): T {
-    try {
-      closable.observer?.(alias, write, result)
-    } catch {
-      // The call's arguments are invalid, which its result reports.
-    }
-    return result
-  }
-  const handleOf = (alias: string, database: Database): Database => ({
+  const handleOf = (database: Database): Database => ({
     sql(text, ...values) {
-      if (isOpen) return observed(alias, database.sql(text, ...values), () => ({ parts: text, values }))
+      if (isOpen) return database.sql(text, ...values)
       return isPlainRead(text) ? lateRead(() => database.sql(text, ...values)) : rejectAsClosed()
     },
-    run: (...args) => (isOpen ? observed(alias, database.run(...args), () => templateOf(args[0])) : rejectAsClosed()),
+    run: (...args) => (isOpen ? database.run(...args) : rejectAsClosed()),
     selectIn: (...args) => (isOpen ? database.selectIn(...args) : lateRead(() => database.selectIn(...args))),
-    insertMany: (...args) =>
-      isOpen
-        ? observed(alias, database.insertMany(...args), () => ({
-            table: args[0],
-            rows: args[2]?.onConflict === 'ignore' ? [] : args[1],
-          }))
-        : rejectAsClosed(),
+    insertMany: (...args) => (isOpen ? database.insertMany(...args) : rejectAsClosed()),
     updateMany: (...args) => (isOpen ? database.updateMany(...args) : rejectAsClosed()),
     addMany: (...args) => (isOpen ? database.addMany(...args) : rejectAsClosed()),
     upsertMany: (...args) => (isOpen ? database.upsertMany(...args) : rejectAsClosed()),
-    deleteIn: (...args) => (isOpen ? observed(alias, database.deleteIn(...args), () => ({ deletesFrom: args[0] })) : rejectAsClosed()),
+    deleteIn: (...args) => (isOpen ? database.deleteIn(...args) : rejectAsClosed()),
   })
   const handles: Record<string, Database> = {}
-  for (const [name, database] of Object.entries(databases)) handles[name] = handleOf(name, database)
-  const closable: ClosableHandles = {
-    observer: null,
+  for (const [name, database] of Object.entries(databases)) handles[name] = handleOf(database)
+  return {
     databases: handles,
     close() {
       isOpen = false
     },
   }
-  return closable
 }
 
 function rejectAsClosed(): Promise<never> {

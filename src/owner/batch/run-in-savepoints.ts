@@ -23,7 +23,7 @@ import {
 } from './attempt-state.ts'
 
 interface Steps<T> {
-  readonly run: (context: Parameters<RunHandler<unknown, Handles, Decision>['run']>[0], handles: ClosableHandles) => Promise<T> | T
+  readonly run: (context: Parameters<RunHandler<unknown, Handles, Decision>['run']>[0]) => Promise<T> | T
   /** Turns the result of `run` into the decision. Its time does not count against the handler. */
   readonly finish?: (result: T, command: Command) => Promise<Decision>
 }
@@ -45,11 +45,11 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
     if (contention.watchesHandlers) await contention.beforeHandler(batch, [command])
     await batch.savepoint()
     handles ??= createClosableHandles(segment.databases)
-    const current: ClosableHandles = handles
+    const { databases } = handles
     try {
       const submission = submitted[index] as Submitted<unknown>
       const result = await withUserCodeTimeout(`run of command '${command.entry.command}'`, timeoutMs, ({ signal }) =>
-        run({ databases: current.databases, signal, ...submission }, current),
+        run({ databases, signal, ...submission }),
       )
       const decision = validateDecision(command.entry.command, finish === undefined ? (result as Decision) : await finish(result, command))
       recordDecision(attempt, command, submission, decision)

@@ -84,10 +84,9 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const segment = segmentOf(attempt, commands)
   const { timeoutMs } = segment
   await runInSavepoints(attempt, segment, {
-    async run(context, handles) {
+    async run(context) {
       for (const times of layout.guardedTimes) times.isRerun = attempt.violations.mayHaveRefused(context, 'time')
-      const sql = hasSql ? { handles, declared: definitionOf(first).options.databases ?? {} } : null
-      return runDirectly(layout.bindingsOf(definitionOf(first)), sql, rerunsOf(attempt, context.position), (tables) =>
+      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )
     },

@@ -11,6 +11,7 @@ import type { Submitted } from '../../app/command.ts'
 import type { Row } from '../../databases/contract.ts'
 import { copyDate } from '../../std/precise-dates.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { isDate } from '../../std/date.ts'
 import type { Command } from '../command.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
@@ -21,7 +22,7 @@ import { type BoundTable, idOf, type PredictedRow } from './declared-table-regis
 import { type LookupResult, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, reservationOf } from './lookups.ts'
 import type { RowCache } from './row-cache.ts'
 import { MissingRows } from './missing-rows.ts'
-import { isGeneratedByEngine } from './reserved-ids.ts'
+import { idTextOf, isGeneratedByEngine, isSameTable } from './reserved-ids.ts'
 import { standInsOf } from './stand-ins.ts'
 import { isCertain, rowAfter, type Write } from './row-writes.ts'
 
@@ -60,6 +61,8 @@ export class SpeculativeRun extends TableAccess {
   /** The writes that a later read has shown to have no row. They must not reach a row that another transaction inserts. */
   #withoutRow: Set<Write> | null = null
   #idCalls: Map<BoundTable, number> | null = null
+  /** The texts of the ids from `nextId` that the engine may give to another row. See `reserved-ids.ts`. */
+  #generatedIds: Map<BoundTable, Set<string>> | null = null
   #result: unknown
   #hasFailed = false
 
@@ -157,8 +160,11 @@ export class SpeculativeRun extends TableAccess {
 
   /** Returns true if a trigger's row may have taken an id from `nextId`, and neither `MissingRows` nor the database would notice. */
   #mayChangeRowOfTrigger({ shape: { table, method } }: Write): boolean {
-    if (this.#idCalls?.has(table) !== true || !isGeneratedByEngine(table) || !table.isSerializable) return false
-    return method !== 'insert' && this.writes.some(({ shape }) => shape.sideEffectFallback !== null)
+    if (this.#generatedIds === null || method === 'insert' || !table.isSerializable) return false
+    return (
+      [...this.#generatedIds.keys()].some((each) => isSameTable(each, table)) &&
+      this.writes.some(({ shape }) => shape.sideEffectFallback !== null)
+    )
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {
@@ -189,8 +195,12 @@ export class SpeculativeRun extends TableAccess {
         return this.#fallBack('own-write', write.shape.table)
       if (isOnTable && (kind !== 'get' || write.id === lookup.id)) own.push(write)
     }
-    // The database would not refuse an id that a trigger's row has taken.
-    if (kind === 'id' && table.schema.rewritesWrites === true && isGeneratedByEngine(table)) return this.#fallBack('own-write', table)
+    if (kind === 'id' && isGeneratedByEngine(table)) {
+      // The database would not refuse an id that a trigger's row has taken.
+      if (table.schema.rewritesWrites === true) return this.#fallBack('own-write', table)
+      this.#generatedIds ??= new Map()
+      entryOf(this.#generatedIds, table, () => new Set<string>()).add(String(found))
+    }
     if (kind === 'id')
       return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found))
         ? found
@@ -214,11 +224,11 @@ export class SpeculativeRun extends TableAccess {
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
   }
 
-  /** Returns true if a stored row has an id that this run got from `nextId`. See `reserved-ids.ts`. */
-  #hasTakenId(table: BoundTable, found: LookupResult | undefined): boolean {
-    if (this.#idCalls?.has(table) !== true || !isGeneratedByEngine(table) || found === null) return false
-    const stored = new Set<unknown>(([found].flat() as PredictedRow[]).map((row) => row[table.key[0] as string]))
-    return this.#reads.some((read) => read.lookup.kind === 'id' && read.lookup.table === table && stored.has(read.found))
+  /** Returns true if a stored row has an id that this run got from `nextId`. */
+  #hasTakenId(used: BoundTable, found: LookupResult | undefined): boolean {
+    if (this.#generatedIds === null || found === null) return false
+    const rows = [found].flat() as Row[]
+    return [...this.#generatedIds].some(([table, ids]) => isSameTable(table, used) && rows.some((row) => ids.has(idTextOf(table, row))))
   }
 
   /**

@@ -2,10 +2,8 @@
  * Accesses tables without batching, so each call is one statement. Queries use this access, and so does a command that
  * runs alone under a savepoint.
  */
-import type { Handles } from '../../app/command.ts'
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row } from '../../databases/contract.ts'
-import type { ClosableHandles } from '../batch/closable-database-handles.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
@@ -46,19 +44,18 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
 
 /**
  * Calls a handler and sends each of its writes immediately. The batch records a failed write, so the handler never sees
- * that error. `sql` is null unless the handler can also write with SQL.
+ * that error. `hasSql` is true if the handler can also write with SQL.
  *
  * Resolves with a function that checks the run, and then returns what the handler has returned, or throws what it threw.
  */
 export async function runDirectly<T>(
   bindings: readonly Binding[],
-  sql: { readonly handles: ClosableHandles; readonly declared: Handles } | null,
+  hasSql: boolean,
   reruns: Reruns,
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
-  const missingRows = new MissingRows(sql !== null, reruns.isTrial)
+  const missingRows = new MissingRows(hasSql, reruns.isTrial)
   const access = new DirectAccess(missingRows, reruns)
-  if (sql !== null) sql.handles.observer = (alias, ...call) => access.ids.afterSql(sql.declared[alias]?.name, ...call)
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
@@ -67,7 +64,7 @@ export async function runDirectly<T>(
   if (atRisk.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
   const doubts = missingRows.doubts()
   return async (context) => {
-    await access.ids.settle()
+    await access.ids.settle(context)
     for (const table of atRisk) refuseSeveralPaths(table, context.batch)
     // A run with a failed statement is rolled back anyway.
     if (doubts.length > 0 && context.batch.failure === null) await reruns.settle(doubts, context)
@@ -119,11 +116,10 @@ class DirectAccess extends TableAccess {
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
     this.lockFirst(shape.table)
-    this.ids.write(write, () => {
-      // An earlier lock on the key may belong to a table of another search path.
-      if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
-      this.statements.push(sendAndCount(write).catch(() => undefined))
-    })
+    this.ids.beforeWrite(write)
+    // An earlier lock on the key may belong to a table of another search path.
+    if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
+    this.statements.push(sendAndCount(write).catch(() => undefined))
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {

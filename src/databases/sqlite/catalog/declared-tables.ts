@@ -4,7 +4,7 @@
  */
 import { isDate } from '../../../std/date.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
-import { runQuery, columnSchemasOf, mentionedIn, tableChangedError } from '../../sql/table-schema.ts'
+import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
@@ -14,7 +14,7 @@ import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
-    const [version, columns, objects, indexes, parents, cascading, deferred, triggers] = await Promise.all([
+    const [version, columns, objects, indexes, parents, cascading, deferred] = await Promise.all([
       versionOf(database),
       database.sql`select * from pragma_table_xinfo(${name}) where hidden <> 1`,
       database.sql`select type, sql from sqlite_master where tbl_name = ${name} collate nocase and sql is not null`,
@@ -27,7 +27,6 @@ export const tableCatalog: TableCatalog = {
           and (on_delete not in ('NO ACTION', 'RESTRICT') or on_update not in ('NO ACTION', 'RESTRICT'))`,
       database.sql`select distinct ${name} collate nocase in (t.name, link."table") as is_own
         from sqlite_master as t, pragma_foreign_key_list(t.name) link where type = 'table' and sql like '%initially%deferred%'`,
-      database.sql`select sql from sqlite_master where type = 'trigger'`,
     ])
     if (columns.length === 0) return null
     const sqlOf = (type: string): string[] => objects.filter((each) => each['type'] === type).map(({ sql }) => String(sql))
@@ -90,7 +89,6 @@ export const tableCatalog: TableCatalog = {
         checks,
       ),
       sequences: null,
-      isFilledByTrigger: mentionedIn(triggers.flatMap(({ sql }) => insertTargetsIn(String(sql))))(name),
       rewritesWrites: resolvesConflicts(definitions) || sqlOf('trigger').some((sql) => raiseIgnore.test(sql)),
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
@@ -104,6 +102,7 @@ export const tableCatalog: TableCatalog = {
   },
 
   nextIds,
+  reportsTakenIds: true,
 }
 
 /** Matches the body of an index without expressions and without a WHERE clause. */
@@ -116,13 +115,6 @@ const parseList = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
 
 const spaceOrComments = String.raw`(?:\s|--[^\n]*\n|/\*(?:(?!\*/)[\s\S])*\*/)*`
 const raiseIgnore = new RegExp(String.raw`\braise${spaceOrComments}\(${spaceOrComments}ignore`, 'i')
-const insertTarget = new RegExp(
-  String.raw`\binto\b(?=${spaceOrComments}((?:"[^"]*")+|(?:'[^']*')+|(?:\x60[^\x60]*\x60)+|\[[^\]]*\]|[^\s(]+))`,
-  'gi',
-)
-
-/** Also searches strings and comments, because a needless match only costs a second run. */
-const insertTargetsIn = (trigger: string): string[] => Array.from(trigger.matchAll(insertTarget), ([, target = '']) => target)
 
 const resolvesConflicts = (definitions: readonly Definition[]): boolean => definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer))
 
@@ -141,10 +133,12 @@ interface Definition {
   outer: string
 }
 
+const tokens = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*.*?\*\/|[\w$\u0080-\uffff]+|./gs
+
 function definitionsIn(create: string): Definition[] {
   const definitions: Definition[] = []
   let depth = 0
-  for (const [token] of create.matchAll(/'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*.*?\*\/|\w+|./gs)) {
+  for (const [token] of create.matchAll(tokens)) {
     if (token === ')' && --depth === 0) break
     const last = definitions.at(-1)
     if ((token === '(' && depth++ === 0) || (token === ',' && depth === 1)) definitions.push({ full: '', outer: '' })
@@ -157,6 +151,9 @@ function definitionsIn(create: string): Definition[] {
   }
   return definitions
 }
+
+/** Returns true if a CREATE TABLE statement has the keyword AUTOINCREMENT, and not merely a name or a string like it. */
+export const hasAutoincrement = (create: string): boolean => create.match(tokens)?.some((token) => /^autoincrement$/i.test(token)) === true
 
 /** Returns the text of the checks and generated columns in a CREATE TABLE statement. */
 export const expressionsIn = (create: string): string[] =>

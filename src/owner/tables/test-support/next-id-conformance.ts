@@ -101,27 +101,20 @@ export function nextIdOn(engine: Engine): void {
 
   if (engine === 'postgres') return
 
-  it("leaves no gap if the handler's own SQL inserts the id, but not if it may store no row with it", async () => {
-    const { handle } = await openDatabase(engine, `${autoIncrementSchema(engine)}; create table flag (\`returning\` integer)`)
+  it("keeps an id that the handler's own SQL inserts on purpose, but not one that the engine generates", async () => {
+    const { handle } = await openDatabase(engine, autoIncrementSchema(engine))
     const shop = await startSteps(declarationsOf(handle))
     const inserts: ((database: Database, id: number) => Promise<unknown>)[] = [
-      (database, id) => database.sql`insert into line (n, id) values (${0}, ${id})`,
       (database, id) => database.sql`insert into line select ${id}, null, count(*) from line`,
-      (database, id) => database.run({ sql: 'insert into line (id) values (?)', params: [id] }),
-      (database, id) => database.insertMany('line', [{ id }]),
+      (database, id) => database.run({ sql: `insert into line (id) select ${id}`, params: [] }),
+      (database, id) => database.insertMany('line', [{ id, code: 1 }]),
+      (database, id) =>
+        database.insertMany(
+          'line',
+          [null, id].map((id) => ({ id, code: id ?? 1 })),
+          { onConflict: 'ignore' },
+        ),
       (database, id) => database.sql`insert into line (id, n) values (null, ${id})`,
-      async (database, id) => {
-        await database.sql`insert into line (n) values (100)`
-        await database.sql`insert into line (id, n) select ${id}, length('count (x)') from line where n < 0`
-      },
-      (database, id) => database.sql`insert into line (id, code, n) values (null, abs(100), (${id}))`,
-      (database, id) => database.sql`insert into line (n /* a, b */, id, code) values (1, null, ${id})`,
-      (database, id) => database.sql`insert into line (id, n) values (null, 1) returning coalesce(${id}, id)`,
-      async (database, id) => {
-        await database.sql`insert into line (n) values (100)`
-        if (engine === 'mariadb')
-          await database.sql`insert into line (id, n) select ${id}, count(*) from flag where flag.returning = 1 group by flag.returning`
-      },
     ]
     const steps = inserts.map(
       (insert): Step =>
@@ -131,8 +124,44 @@ export function nextIdOn(engine: Engine): void {
           return accept((await line.get(id))?.id ?? null)
         },
     )
-    expect(await shop.alone(...steps)).toEqual([1, 2, 3, 4, ...Array(6).fill(null)])
+    // MariaDB uses up an id for the row that it ignores.
+    expect(await shop.alone(...steps)).toEqual([1, 2, 3, engine === 'sqlite' ? 4 : expect.any(Number), null])
   })
+
+  it('notices a taken id although the rows just below it are gone', async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    const outcomes = await shop.alone(async ({ line }, { databases: { database } }) => {
+      const id = await line.nextId()
+      for (let count = 0; count < 40; count++)
+        if ((await line.get(id)) === null) await database.sql`replace into line (code, n) values (1, 100)`
+      line.update(id, { n: 7 })
+    })
+    expect([outcomes, await runExternal('select n from line')]).toEqual([[null], [{ n: 100 }]])
+  })
+
+  it.each(engine === 'sqlite' ? ['', 'autoincrement', "check (id <> 'autoincrement')"] : [''])(
+    "protects an id that was reserved in an ORM's transaction that rolled back: '%s'",
+    async (clause) => {
+      const other = engine === 'sqlite' ? 'create table other (id integer primary key autoincrement);' : ''
+      const { handle, runExternal } = await openDatabase(engine, other + autoIncrementSchema(engine).replace('key', `key ${clause}`))
+      const shop = await startSteps(declarationsOf(handle))
+      const outcomes = await shop.alone(async ({ line }, { databases: { database } }) => {
+        let id = 0
+        await kyselyFor(handle)(database)
+          .transaction()
+          .execute(async (inner) => {
+            await inner.selectNoFrom((eb) => eb.lit(1).as('one')).execute()
+            id = await line.nextId()
+            throw new Error('Roll back.')
+          })
+          .catch(() => null)
+        await database.sql`insert into line (n) values (100)`
+        line.update(id, { n: 7 })
+      })
+      expect([outcomes, await runExternal('select n from line')]).toEqual([[null], [{ n: 100 }]])
+    },
+  )
 
   it('keeps protecting an id after a write that has stored no row with it', async () => {
     const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
@@ -163,7 +192,7 @@ export function nextIdOn(engine: Engine): void {
   })
 
   const log = (event: string, more = ''): string =>
-    `create trigger log ${event} on line when new.n = 1 begin insert into /* ; */ -- log\r\n line (n) values (100); ${more} end`
+    `create trigger log ${event} on line when new.n = 1 begin insert into line (n) values (100); ${more} end`
   const reusesId = (remove: Step): [string, Step] => [
     'select 1',
     async (tables, context) => {
@@ -185,7 +214,10 @@ export function nextIdOn(engine: Engine): void {
         const orm = kyselyFor<{ line: { id: number } }>(handle)(database)
         await orm
           .transaction()
-          .execute(async (inner) => Promise.reject(await inner.insertInto('line').values({ id }).execute()))
+          .execute(async (inner) => {
+            await inner.insertInto('line').values({ id }).execute()
+            throw new Error('Roll back.')
+          })
           .catch(() => null)
         await database.sql`insert into line (n) values (100)`
       },
@@ -239,18 +271,6 @@ export function nextIdOn(engine: Engine): void {
   })
 
   if (engine !== 'mariadb') return
-
-  it('notices a taken id although the engine has used up the ids just below it', async () => {
-    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
-    const shop = await startSteps(declarationsOf(handle))
-    await shop.alone(async ({ line }, { databases: { database } }) => {
-      const id = await line.nextId()
-      for (let code = 1; code <= 33; code++)
-        await database.sql`insert ignore into line (code, n) values (${code > 24 && code < 33 ? 1 : code}, 100)`
-      line.update(id, { n: 7 })
-    })
-    expect(await runExternal('select n from line where n = 100')).toHaveLength(25)
-  })
 
   it("does not trust an id in the handler's SQL that a trigger may replace", async () => {
     const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
