@@ -116,8 +116,8 @@ describe('a query', () => {
     expect(events.map(({ ok }) => ok)).toEqual([false, false])
   })
 
-  it('that never finishes times out', async () => {
-    const hang = query('query.hang', { input: z.object({}), timeoutMs: 20, load: () => new Promise<never>(() => undefined) })
+  it.each([{}, { key: () => 'k' }])('that never finishes times out: %o', async (options) => {
+    const hang = query('query.hang', { ...options, input: z.object({}), timeoutMs: 20, load: () => new Promise<never>(() => undefined) })
     const app = await appOf([hang])
     expect(await codeOf(app.query(hang, {}))).toBe('query-timeout')
   })

@@ -176,11 +176,13 @@ export class Queries implements QuerySource {
     if (this.isBypassed(key)) return this.#loader.load(message, timeoutMs)
     // A shared load lacks the caller's rank, so it might wait for the caller's connection.
     if (isCalledByRankedRun()) return this.#cache.peek(name, key) ?? this.#loader.load(message, timeoutMs)
-    return this.#cache.get(name, key, () => this.#loader.load(message, timeoutMs), {
-      hardTimeoutMs: timeoutMs,
-      loadTimeoutMs: timeoutMs,
-      ttlMs: definition.ttlMs ?? resultTtlMsDefault,
-    })
+    const options = { hardTimeoutMs: timeoutMs, loadTimeoutMs: timeoutMs, ttlMs: definition.ttlMs ?? resultTtlMsDefault }
+    try {
+      return await this.#cache.get(name, key, () => this.#loader.load(message, timeoutMs), options)
+    } catch (error) {
+      if (!HeadraceError.is(error) || error.code !== 'cache-load-timeout') throw error
+      throw new HeadraceError('query-timeout', `The query '${name}' did not finish within ${timeoutMs} ms.`)
+    }
   }
 
   #countValidation(validation: Promise<unknown>): Promise<unknown> {
