@@ -167,11 +167,14 @@ export interface TableCatalog {
   verify(database: ReadDatabase, tables: readonly TableSchema[]): Promise<Clock | undefined>
   /**
    * Reserves unused values of an integer column, in ascending order. Once the batch has committed, they are never returned
-   * again. `onTaken` is called if the engine gives the last value to a row without an id, later in the batch.
+   * again. SQLite calls `onTaken` if it may have given the last value to a row without an id, later in the batch.
    */
   nextIds(database: ReadDatabase, table: TableSchema, column: string, count: number, onTaken?: () => void): Promise<bigint[]>
-  /** True if `nextIds` supports `onTaken`. */
-  readonly reportsTakenIds?: boolean
+  /**
+   * Returns the lowest stored value of the column that is not below `id`, and waits for uncommitted rows. Set if the engine
+   * numbers rows with a counter that a rollback does not lower, and that `nextIds` cannot raise.
+   */
+  lowestIdFrom?(database: ReadDatabase, table: TableSchema, column: string, id: bigint): Promise<bigint | null>
 }
 
 /** The handle of a database that supports `table()`. */

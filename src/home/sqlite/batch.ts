@@ -88,7 +88,7 @@ export class SqliteBatch implements DecidingBatch {
     try {
       if (this.#failure !== null) throw this.#failure
       this.#assertInTransaction()
-      this.#idMarks.watcher.dropTriggers()
+      for (const file of this.#files.values()) this.#idMarks.store(file)
       return this.#hooks.commit(record, decisions)
     } catch (error) {
       this.#hooks.abort()
@@ -110,9 +110,9 @@ export class SqliteBatch implements DecidingBatch {
     try {
       const request = idRequestOf(method)
       if (request !== undefined) return packRows([markRow(this.#idMarks.reserve(file, request))])
-      this.#idMarks.watcher.beforeCall()
+      this.#idMarks.beforeCall(file, method)
       const result = file.methods.run(skippingReservedIds(file, method))
-      if (method.method === 'sql' && method.orm?.savepoint === 'rollback') this.#idMarks.restore()
+      if (method.method === 'sql' && method.orm?.savepoint === 'rollback') this.#idMarks.afterRollback()
       return result
     } catch (error) {
       this.#failure ??= error
@@ -124,7 +124,7 @@ export class SqliteBatch implements DecidingBatch {
     this.#assertActive('of this batch')
     try {
       for (const file of this.#files.values()) file.savepoint(action)
-      if (action === 'rollback to') this.#idMarks.restore()
+      if (action === 'rollback to') this.#idMarks.afterRollback()
     } catch (error) {
       this.#failure ??= error
       throw error

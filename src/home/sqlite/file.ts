@@ -18,6 +18,7 @@ import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { CheckedFile, FileOptions } from './integrity-check.ts'
 import { FileIdentity } from './file-identity.ts'
+import { IdWatcher } from './id-watcher.ts'
 import type { FileMarker } from './last-batch-marker.ts'
 
 const cacheKiB = 64 * 1024
@@ -57,6 +58,7 @@ export class AppFile {
   #afterCommit: (() => void)[] = []
   /** The time until which WAL checkpoints are skipped because a reader blocked the last one, on the `performance.now()` clock. */
   #checkpointPausedUntil = 0
+  #idWatcher: IdWatcher | null = null
   marker: FileMarker | null
 
   /** The SQLite file stays read-only until `open` is called, so nothing is changed if the app's startup is refused before that call. */
@@ -78,6 +80,7 @@ export class AppFile {
     reader?.close()
     database.exec(`pragma journal_size_limit = ${walSizeLimitBytes}`)
     this.#methods = new DatabaseMethods(this.name, database)
+    this.#idWatcher = new IdWatcher(database, () => this.schemaVersion)
     this.#identity = new FileIdentity(this.path)
   }
 
@@ -105,6 +108,15 @@ export class AppFile {
   get methods(): DatabaseMethods {
     if (this.#methods === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
     return this.#methods
+  }
+
+  get idWatcher(): IdWatcher {
+    if (this.#idWatcher === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
+    return this.#idWatcher
+  }
+
+  get schemaVersion(): number {
+    return (this.statement('pragma schema_version').get() as { schema_version: number }).schema_version
   }
 
   /** Returns the prepared statement for an SQL text, and caches it. The cache stays small, because Headrace uses few distinct texts. */
@@ -137,6 +149,11 @@ export class AppFile {
     this.#checkpointIfDue()
     await retryWhileLocked(this.name, () => this.#openWriter.begin(), waitMs)
     this.#afterCommit = []
+    this.idWatcher.forgetIds()
+    if (!this.idWatcher.isOutdated) return
+    this.rollback()
+    this.idWatcher.dropTriggers()
+    await this.begin(waitMs)
   }
 
   /** Runs Headrace's own statements in one transaction. Waits for other programs' locks as `begin` does. */

@@ -13,7 +13,6 @@ import type { PackedCall } from '../../databases/sqlite/methods/database-methods
 import { type PackedRows, packRows, unpackRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
 import { asciiLowerCase, quoteIdentifier } from '../../std/text/sql-names.ts'
 import type { AppFile } from './file.ts'
-import { IdWatcher } from './id-watcher.ts'
 
 /**
  * Runs at every start, and not as a migration step. Earlier releases ignore the table, so it needs no new version that
@@ -32,37 +31,71 @@ interface Mark {
   readonly value: bigint
 }
 
+/** A mark is stored just before the next write, so that `nextId` does not come between a handler's write and its `changes()`. */
 export class IdMarks {
-  readonly watcher = new IdWatcher()
   readonly #raised = new Map<string, Mark>()
+  #unstored = new Set<string>()
 
   /** Returns the last of the reserved ids. */
   reserve(file: AppFile, request: IdRequest): bigint {
     const key = JSON.stringify([file.name, request.table.identity, request.column])
     try {
       const used = [this.#raised.get(key)?.value, storedMarkOf(file, request), highestIdOf(file, request)]
-      const mark = { file, request, value: markAfter(used, request.count) }
-      store(mark)
-      this.#raised.set(key, mark)
-      if (request.onTaken !== undefined && counterNameOf(file, request) === undefined)
-        this.watcher.watch(file.database, request, mark.value, request.onTaken)
-      return mark.value
+      const value = markAfter(used, request.count)
+      this.#raised.set(key, { file, request, value })
+      this.#unstored.add(key)
+      if (request.onTaken !== undefined && counterNameOf(file, request) === undefined) file.idWatcher.watch(request, value)
+      return value
     } catch (error) {
       throw sqliteError(file.name, error)
     }
   }
 
+  beforeCall(file: AppFile, call: PackedCall): void {
+    file.idWatcher.beforeCall()
+    if (this.#unstored.size > 0 && mayWrite(call)) this.store(file)
+  }
+
   /** Call this after a rollback to a savepoint, which may have lowered the marks. */
-  restore(): void {
-    for (const mark of this.#raised.values()) {
+  afterRollback(): void {
+    this.#unstored = new Set(this.#raised.keys())
+    for (const { file } of this.#raised.values()) {
       try {
-        store(mark)
-        this.watcher.restore(mark.file.database)
+        file.idWatcher.createTriggers()
       } catch (error) {
-        throw sqliteError(mark.file.name, error)
+        throw sqliteError(file.name, error)
       }
     }
   }
+
+  store(file: AppFile): void {
+    for (const key of this.#unstored) {
+      const mark = this.#raised.get(key) as Mark
+      if (mark.file !== file) continue
+      try {
+        keepingLastWrite(file, () => store(mark))
+      } catch (error) {
+        throw sqliteError(file.name, error)
+      }
+      this.#unstored.delete(key)
+    }
+  }
+}
+
+const mayWrite = (call: PackedCall): boolean =>
+  call.method === 'sql' ? /\b(insert|replace|update|delete)\b/i.test(call.parts.join('?')) : !call.method.startsWith('select')
+
+/** Runs `write`, and then gives `changes()` and `last_insert_rowid()` their earlier values, which only another write can do. */
+function keepingLastWrite(file: AppFile, write: () => void): void {
+  const last = file.statement('select changes() as count, cast(last_insert_rowid() as text) as id').get() as { count: number; id: string }
+  write()
+  file.statement('create temp table if not exists headrace_last_write (unused)').run()
+  file.statement('delete from temp.headrace_last_write').run()
+  file
+    .statement(`with recursive copy (n) as (select 1 union all select n + 1 from copy where n < ?)
+      replace into temp.headrace_last_write (rowid) select cast(? as integer) from copy`)
+    .run(last.count, last.id)
+  if (last.count === 0) file.statement('delete from temp.headrace_last_write where 0').run()
 }
 
 /** Returns the call with ids for its new rows, if SQLite would give them reserved ids. */

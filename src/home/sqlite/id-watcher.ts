@@ -1,74 +1,92 @@
 /**
- * Reports when SQLite gives a reserved id to a row that is inserted without an id. Without AUTOINCREMENT, SQLite continues
- * from the highest stored id, so nothing can make it skip one.
+ * Reports when SQLite may have given a reserved id to a row that is inserted without an id. Without AUTOINCREMENT, SQLite
+ * continues from the highest stored id, so nothing can make it skip one.
  *
- * Two temporary triggers per table observe the inserts until the batch ends. They run before the table's own triggers.
- * An insert is *open* from its BEFORE trigger, in which a missing id reads as -1, until its AFTER trigger.
+ * An id is *in reach* once the id below it may have been stored. It counts as taken if it is stored while in reach, by a
+ * call that has started to insert a row without an id. That may be a false alarm, which a gap before the id ends.
+ *
+ * Temporary triggers, which run before the table's own, observe the rows. They stay until the file's schema changes,
+ * because in a transaction that creates one, each rollback to a savepoint reads the whole schema again.
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import type { IdColumn } from '../../databases/sql/id-reservation.ts'
+import type { IdColumn, IdRequest } from '../../databases/sql/id-reservation.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
+import { dropTemporaryTriggers } from './temporary-triggers.ts'
 
 interface WatchedTable extends IdColumn {
-  readonly database: DatabaseSyncInstance
-  readonly listeners: Map<bigint, () => void>
-  /** For each open insert, whether it has no id. A row that is skipped stays open until the end of the call. */
-  readonly open: boolean[]
+  readonly ids: Map<bigint, { isInReach: boolean; readonly onTaken: IdRequest['onTaken'] }>
+  generatesIds: boolean
 }
 
-const timings = ['before', 'after'] as const
-
-/** The watched tables of the current batch on each connection. */
-const watchedOn = new WeakMap<DatabaseSyncInstance, readonly WatchedTable[]>()
-
 export class IdWatcher {
-  readonly #tables: WatchedTable[] = []
+  readonly #database: DatabaseSyncInstance
+  readonly #currentVersion: () => number
+  #tables: WatchedTable[] = []
+  #schemaVersion = 0
 
-  watch(database: DatabaseSyncInstance, { table, column }: IdColumn, id: bigint, onTaken: () => void): void {
-    let watched = this.#tables.find((each) => each.database === database && each.table.identity === table.identity)
+  constructor(database: DatabaseSyncInstance, schemaVersion: () => number) {
+    this.#database = database
+    this.#currentVersion = schemaVersion
+    database.function('headrace_note_id', { useBigIntArguments: true, directOnly: true }, (index: bigint, id: bigint | null) => {
+      const table = this.#tables[Number(index)] as WatchedTable
+      if (id === null) table.generatesIds = true
+      else noteStored(table, id)
+      return null
+    })
+  }
+
+  /** True if the triggers may no longer fit their tables. */
+  get isOutdated(): boolean {
+    return this.#tables.length > 0 && this.#currentVersion() !== this.#schemaVersion
+  }
+
+  /** Watches the last id of the request until `forgetIds` is called. */
+  watch({ table, column, count, onTaken }: IdRequest, id: bigint): void {
+    let watched = this.#tables.find((each) => each.table.identity === table.identity)
     if (watched === undefined) {
-      watched = { database, table, column, listeners: new Map(), open: [] }
-      if (!watchedOn.has(database)) defineFunction(database)
-      watchedOn.set(database, this.#tables)
-      createTriggers(watched, this.#tables.push(watched) - 1)
+      watched = { table, column, ids: new Map(), generatesIds: false }
+      this.#schemaVersion = this.#currentVersion()
+      this.#tables.push(watched)
     }
-    watched.listeners.set(id, onTaken)
+    watched.ids.set(id, { isInReach: count === 1, onTaken })
+    if (watched.ids.size === 1) this.createTriggers()
   }
 
   beforeCall(): void {
-    for (const { open } of this.#tables) open.length = 0
+    for (const table of this.#tables) table.generatesIds = false
   }
 
-  /** Creates the triggers again, in case a rollback to a savepoint has removed them. */
-  restore(database: DatabaseSyncInstance): void {
-    for (const [index, watched] of this.#tables.entries()) if (watched.database === database) createTriggers(watched, index)
+  forgetIds(): void {
+    for (const { ids } of this.#tables) ids.clear()
   }
 
-  /** Call this before the commit. A rollback removes the triggers by itself. */
+  /** Call this after a rollback to a savepoint, which may have removed the triggers. */
+  createTriggers(): void {
+    for (const [index, table] of this.#tables.entries()) if (table.ids.size > 0) this.#database.exec(triggersOf(table, index))
+  }
+
+  /** No transaction may be open. */
   dropTriggers(): void {
-    for (const [index, { database }] of this.#tables.splice(0).entries())
-      for (const timing of timings) database.exec(`drop trigger temp.headrace_id_${timing}_${index}`)
+    dropTemporaryTriggers(this.#database, 'headrace_id_')
+    this.#tables = []
   }
 }
 
-function createTriggers({ database, table, column }: WatchedTable, index: number): void {
-  for (const timing of timings)
-    database.exec(`create temp trigger if not exists headrace_id_${timing}_${index} ${timing} insert on main.${quoteIdentifier(table.name)}
-      begin select headrace_note_insert(${index}, '${timing}', new.${quoteIdentifier(column)}); end`)
+function noteStored({ ids, generatesIds }: WatchedTable, id: bigint): void {
+  const [stored, next] = [ids.get(id), ids.get(id + 1n)]
+  if (generatesIds && stored?.isInReach === true) stored.onTaken?.()
+  if (next !== undefined) next.isInReach = true
 }
 
-function defineFunction(database: DatabaseSyncInstance): void {
-  database.function('headrace_note_insert', { useBigIntArguments: true, directOnly: true }, (index: bigint, timing: string, id: bigint) => {
-    const tables = watchedOn.get(database) as readonly WatchedTable[]
-    const { table, listeners, open } = tables[Number(index)] as WatchedTable
-    if (timing === 'before') {
-      // Only the table's own triggers can nest inserts.
-      if (table.sideEffects === null) open.length = 0
-      open.push(id === -1n)
-    } else {
-      if (listeners.has(id) && open.includes(true)) listeners.get(id)?.()
-      open.pop()
-    }
-    return null
-  })
+function triggersOf({ table, column }: IdColumn, index: number): string {
+  const id = quoteIdentifier(column)
+  const trigger = (event: string, when: string, noted: string): string =>
+    `create temp trigger if not exists "headrace_id_${index} ${event}" ${event} on main.${quoteIdentifier(table.name)}
+      when ${when} begin select headrace_note_id(${index}, ${noted}); end;`
+  return [
+    // In a BEFORE trigger, a missing id reads as -1.
+    trigger('before insert', `new.${id} = -1`, 'null'),
+    trigger('after insert', '1', `new.${id}`),
+    trigger('after update', `new.${id} <> old.${id}`, `new.${id}`),
+  ].join('\n')
 }

@@ -17,6 +17,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { isOutage, runAgain, runLater } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
 import type { Doubt } from './missing-rows.ts'
+import type { IdHistory } from './reserved-ids.ts'
 import { keyOf, select, sentTrials } from './row-writes.ts'
 
 const rerunsMax = 16
@@ -37,10 +38,7 @@ export interface CheckContext {
 
 /** What the earlier runs of one command in this transaction have shown. */
 export class Reruns {
-  /** See `reserved-ids.ts`. */
-  idCollisions = 0
-  /** By the id of a table: the first results of `nextId`, which the engine's counter has passed. */
-  readonly passedIds = new Map<string, readonly string[]>()
+  readonly ids: IdHistory = { collisions: 0, passed: new Map() }
   /** By the id of a table, and the name of a key. */
   readonly #keysToLock = new Map<string, Map<string, Row>>()
   /** The tables whose rows can be locked before the handler starts, because it needs no tenant or role to see them. */
@@ -81,8 +79,8 @@ export class Reruns {
     for (const doubt of doubts) {
       const { table, missing, isRowLost, blindWrites } = doubt
       const isChecked = await canCheck(table, context.batch)
-      const verdict = isRowLost ? 'lost' : isChecked ? 'committed' : 'unchecked'
-      if (verdict === 'committed' && !(await isCommitted(table, missing, context))) continue
+      const verdict = isRowLost ? 'lost' : isChecked ? await verdictOn(doubt, context) : 'unchecked'
+      if (verdict === 'valid') continue
       if (isChecked && table.schema.isLockable !== false) this.#lockedEarly.add(table.id)
       const keys = entryOf(this.#keysToLock, table.id, () => new Map<string, Row>())
       const known = keys.size + this.#unchecked.size
@@ -114,18 +112,17 @@ async function canCheck(table: BoundTable, batch: Batch): Promise<boolean> {
   return (await catalog.isOpenToOthers?.(database, schema)) !== false
 }
 
-/** Returns true if another connection sees a row with one of the keys. */
-export async function isCommitted(table: BoundTable, keys: readonly Row[], context: CheckContext): Promise<boolean> {
+async function verdictOn({ table, missing }: Doubt, context: CheckContext): Promise<'valid' | 'committed'> {
   const { batch, timeoutMs, acceptedAt } = context
   const giveUp = (): never => {
     if (Date.now() - acceptedAt < waitsMax * timeoutMs) throw runLater
     throw refusal(table, `${mayBeForeign}. No second connection was available to check that. Allow more connections, or await ${getAgain}`)
   }
   const database = batch.committed?.(table.databaseName) ?? giveUp()
-  const read = select({ ...table, database, isWritable: false }, keys, 1)
+  const read = select({ ...table, database, isWritable: false }, missing, 1)
   // The read may be queued behind an ALTER TABLE that waits for this batch.
   const rows = await withTimeout(read, timeoutMs, giveUp).catch((error: unknown) => (isOutage(error) ? giveUp() : Promise.reject(error)))
-  return rows.length > 0
+  return rows.length === 0 ? 'valid' : 'committed'
 }
 
 const refusal = ({ schema }: BoundTable, problem: string): HeadraceError =>

@@ -2,10 +2,11 @@
 import { copyFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { temporaryFolder } from '../../../test/support/apps.ts'
-import { openDatabase, startSteps } from '../../../test/support/tables.ts'
+import { z } from 'zod'
+import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { table } from '../../index.ts'
+import { accept, command, defineApp, table } from '../../index.ts'
 import { keeps, nextIdOn, rejects } from './test-support/next-id-conformance.ts'
 
 nextIdOn('sqlite')
@@ -18,6 +19,36 @@ it('shares the counter of AUTOINCREMENT with inserts that have no id', async () 
   await runExternal('insert into line (n) values (0)')
   expect(await runExternal('delete from line returning id')).toEqual([{ id: 2 }, { id: 4 }])
   expect(await shop.batch(keeps)).toEqual([5])
+})
+
+it.each([0, 3])('keeps the results of changes() and last_insert_rowid() after %i changed rows', async (count) => {
+  const schema =
+    'create table line (id integer primary key autoincrement, n integer, m integer); create table sale (id integer primary key)'
+  const { handle } = await openDatabase('sqlite', schema)
+  const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
+  const step: Step = async ({ line }, { databases: { database } }) => {
+    await database.sql`insert into sale values (40), (41), (42)`
+    await database.sql`delete from sale where ${count} > 0`
+    const id = await line.nextId()
+    return accept(await database.sql`insert into line values (${id}, changes(), last_insert_rowid()) returning n, m`)
+  }
+  expect(await shop.alone(step)).toEqual([[{ n: count, m: 42 }]])
+})
+
+it('inserts into a table with SQL after another program has renamed the column that nextId() has used', async () => {
+  const { handle, runExternal } = await openDatabase('sqlite', 'create table line (id integer primary key)')
+  const databases = { database: handle }
+  const common = { input: z.null(), key: () => 'k', databases }
+  const tables = { line: table<{ id: number }>(handle, 'line').key('id') }
+  const reserve = command('reserve', { ...common, tables, run: async ({ tables: { line } }) => accept(await line.nextId()) })
+  const insert = command('insert', {
+    ...common,
+    run: async ({ databases: { database } }) => accept(await database.sql`insert into line default values`),
+  })
+  const app = await startForTest(defineApp({ name: 'ids', commands: [reserve, insert], dataDir: temporaryFolder() }))
+  expect((await app.submit(reserve, null)).status).toBe('committed')
+  await runExternal('alter table line rename column id to number')
+  expect((await app.submit(insert, null)).status).toBe('committed')
 })
 
 it('restores the reservations in a file other than home that has lost its last commits', async () => {

@@ -5,16 +5,15 @@
  *
  * SQLite reports each collision. On MySQL, `tables` can only see that it *meets* a row with the id, which it has not
  * inserted itself. The handler's SQL may have done that on purpose. But the engine's counter has now passed the id, and a
- * rollback does not lower it. So the rerun gets the same id, which the engine can no longer generate. If it meets a row
- * again, that row is the handler's own, unless another connection sees it.
+ * rollback does not lower it. So the rerun *reuses* the id, which the engine can no longer generate. If no row has the id
+ * at that moment, any row that the rerun meets is the handler's own.
  */
 import type { Row } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import { type BoundTable, nameOf } from './declared-table-registry.ts'
-import { type CheckContext, isCommitted, type Reruns } from './doubts.ts'
-import { select, type Write } from './row-writes.ts'
+import { keyOf, select, type Write } from './row-writes.ts'
 
 const gapMin = 8
 const collisionsMax = 8
@@ -30,79 +29,119 @@ export const isSameTable = (a: BoundTable, b: BoundTable): boolean => a.database
 /** Returns the text of the row's id, or '' if it has none. `table` is a declaration with the id as its key. */
 export const idTextOf = (table: BoundTable, row: Row): string => (row[table.key[0] as string] === undefined ? '' : nameOf(table, row))
 
-const keyOfId = ({ key }: BoundTable, id: string): Row => ({ [key[0] as string]: idValue(BigInt(id)) })
+/** What the earlier runs of a command have shown. */
+export interface IdHistory {
+  collisions: number
+  /** By the id of a table: the first results of `nextId`, which the engine's counter has passed. */
+  readonly passed: Map<string, readonly bigint[]>
+}
 
-/** By the text of each id, in the order of the calls: what is known about its row. */
-type IdStates = Map<string, 'unseen' | 'met' | 'inserted'>
+/** What a run on MySQL knows about its ids on one table. */
+class TableIds {
+  /** In the order of the calls. */
+  readonly given: bigint[] = []
+  /** By the text of an id: true, or a promise of it, once `tables` has inserted the row. */
+  readonly isOwn = new Map<string, boolean | Promise<boolean>>()
+  readonly met = new Set<string>()
+  /** Set if a reused id was not above all rows. */
+  obstacle: 'same id' | 'higher id' | null = null
+}
 
 /** The ids of one run of a command that runs alone. */
 export class ReservedIds {
-  readonly #states = new Map<BoundTable, IdStates>()
-  readonly #checks: Promise<void>[] = []
-  readonly #reruns: Reruns
+  readonly #tables = new Map<BoundTable, TableIds>()
+  /** They never reject, because the batch records a failed statement. */
+  readonly #checks: Promise<unknown>[] = []
+  readonly #history: IdHistory
   #collision: BoundTable | null = null
 
-  constructor(reruns: Reruns) {
-    this.#reruns = reruns
+  constructor(history: IdHistory) {
+    this.#history = history
   }
 
   async next(table: BoundTable): Promise<number | bigint> {
-    if (!isGeneratedByEngine(table)) return idValue(await this.#reserve(table, 0))
-    const { idCollisions, passedIds } = this.#reruns
-    const gap = idCollisions === 0 ? 0 : gapMin * 4 ** (idCollisions - 1)
-    if (table.catalog.reportsTakenIds === true) return idValue(await this.#reserve(table, gap, () => (this.#collision = table)))
-    const states = entryOf(this.#states, table, (): IdStates => new Map())
-    const id = passedIds.get(table.id)?.[states.size] ?? String(await this.#reserve(table, gap))
-    states.set(id, 'unseen')
-    return idValue(BigInt(id))
+    if (!isGeneratedByEngine(table)) return idValue(await reserve(table, 0))
+    const { collisions, passed } = this.#history
+    const gap = collisions === 0 ? 0 : gapMin * 4 ** (collisions - 1)
+    const { catalog, database, schema, key } = table
+    if (catalog.lowestIdFrom === undefined) return idValue(await reserve(table, gap, () => (this.#collision = table)))
+    const ids = entryOf(this.#tables, table, () => new TableIds())
+    const reused = passed.get(table.id)?.[ids.given.length]
+    if (reused !== undefined)
+      this.#check(catalog.lowestIdFrom(database, schema, key[0] as string, reused), (lowest) => {
+        if (lowest === reused) ids.obstacle = 'same id'
+        else if (lowest !== null) ids.obstacle ??= 'higher id'
+      })
+    const id = reused ?? (await reserve(table, gap))
+    ids.given.push(id)
+    ids.isOwn.set(String(id), false)
+    return idValue(id)
   }
 
   afterRead(used: BoundTable, rows: readonly Row[]): void {
-    for (const row of rows) for (const [, states, id] of this.#unseenIn(used, row)) states.set(id, 'met')
+    for (const row of rows) for (const [, ids, id] of this.#idsIn(used, row)) this.#noteIfMet(ids, id, Promise.resolve(true))
   }
 
-  beforeWrite({ shape, values }: Write): void {
-    for (const [table, states, id] of this.#unseenIn(shape.table, values)) {
-      // The batch records a failed statement.
-      const stored = select(table, [keyOfId(table, id)]).catch(() => [])
-      this.#checks.push(stored.then((rows) => void (rows.length > 0 && states.set(id, 'met'))))
+  /** Calls `send`, and checks the write's id before and after it. */
+  write({ shape, values }: Write, send: () => void): void {
+    const found = [...this.#idsIn(shape.table, values)]
+    for (const [table, ids, id] of found) this.#noteIfMet(ids, id, hasId(table, id, table, values))
+    send()
+    if (!shape.createsRows) return
+    for (const [table, ids, id] of found) {
       // A trigger may replace the id, and an upsert by another key may find a row with another id.
-      const storesId = shape.method === 'insert' || (shape.method === 'upsert' && shape.table === table)
-      if (storesId && table.schema.sideEffects === null) states.set(id, 'inserted')
+      const isByOtherKey = shape.method === 'upsert' && shape.table !== table
+      const isCertain = table.schema.sideEffects === null && !isByOtherKey
+      ids.isOwn.set(id, isCertain || hasId(table, id, isByOtherKey ? shape.table : table, values))
     }
   }
 
   /** Throws if there may have been a collision. */
-  async settle(context: CheckContext): Promise<void> {
+  async settle(): Promise<void> {
     await Promise.all(this.#checks)
-    const { passedIds } = this.#reruns
-    for (const [table, states] of this.#states) {
-      const ids = [...states.keys()]
-      const met = ids.filter((id) => states.get(id) === 'met')
-      if (met.length === 0) continue
-      const passed = ids.slice(0, ids.indexOf(met.at(-1) as string) + 1)
-      const keys = met.map((id) => keyOfId(table, id))
-      if (passed.length > (passedIds.get(table.id)?.length ?? 0)) passedIds.set(table.id, passed)
-      else if (await isCommitted(table, keys, context)) passedIds.delete(table.id)
-      else continue
+    const { passed } = this.#history
+    for (const [table, { given, met, obstacle }] of this.#tables) {
+      const reused = passed.get(table.id) ?? []
+      const metCount = given.findLastIndex((id) => met.has(String(id))) + 1
+      if (obstacle === null && metCount <= reused.length) continue
+      if (obstacle === 'higher id' && reused.some((id) => met.has(String(id))))
+        throw refusal(table, 'rows without an id precede a row that SQL inserts with an id from nextId(). Insert that row with tables.')
+      passed.set(table.id, obstacle === null ? given.slice(0, metCount) : [])
       this.#collision = table
     }
     if (this.#collision === null) return
-    if (this.#reruns.idCollisions++ < collisionsMax) throw runAgain
-    throw new HeadraceError(
-      'handler-failed',
-      `On the table '${this.#collision.schema.name}', rows that are inserted without an id keep taking the id from nextId(). Call nextId() after those inserts.`,
+    if (this.#history.collisions++ < collisionsMax) throw runAgain
+    throw refusal(
+      this.#collision,
+      'rows that are inserted without an id keep taking the id from nextId(). Call nextId() after those inserts.',
     )
   }
 
-  async #reserve({ catalog, database, schema, key }: BoundTable, gap: number, onTaken?: () => void): Promise<bigint> {
-    return (await catalog.nextIds(database, schema, key[0] as string, gap + 1, onTaken)).at(-1) as bigint
+  #noteIfMet({ isOwn, met }: TableIds, id: string, hasRow: Promise<boolean>): void {
+    this.#check(Promise.all([hasRow, Promise.resolve(isOwn.get(id))]), ([isStored, wasOwn]) => isStored && wasOwn !== true && met.add(id))
   }
 
-  *#unseenIn(used: BoundTable, row: Row): Iterable<[BoundTable, IdStates, string]> {
-    for (const [table, states] of this.#states) {
+  #check<T>(read: Promise<T>, record: (result: T) => void): void {
+    this.#checks.push(read.then(record, () => undefined))
+  }
+
+  *#idsIn(used: BoundTable, row: Row): Iterable<[BoundTable, TableIds, string]> {
+    for (const [table, ids] of this.#tables) {
       const id = isSameTable(table, used) ? idTextOf(table, row) : ''
-      if (states.get(id) === 'unseen') yield [table, states, id]
+      if (ids.isOwn.has(id) && ids.isOwn.get(id) !== true) yield [table, ids, id]
     }
   }
 }
+
+const reserve = async ({ catalog, database, schema, key }: BoundTable, gap: number, onTaken?: () => void): Promise<bigint> =>
+  (await catalog.nextIds(database, schema, key[0] as string, gap + 1, onTaken)).at(-1) as bigint
+
+/** Reads a row by the key of `declared`, and resolves with true if it has the id. */
+const hasId = (table: BoundTable, id: string, declared: BoundTable, values: Row): Promise<boolean> =>
+  select(declared, [keyOf(declared, values)]).then(
+    (rows) => rows.some((row) => idTextOf(table, row) === id),
+    () => false,
+  )
+
+const refusal = ({ schema }: BoundTable, problem: string): HeadraceError =>
+  new HeadraceError('handler-failed', `On the table '${schema.name}', ${problem}`)

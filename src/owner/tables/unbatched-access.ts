@@ -64,7 +64,7 @@ export async function runDirectly<T>(
   if (atRisk.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
   const doubts = missingRows.doubts()
   return async (context) => {
-    await access.ids.settle(context)
+    await access.ids.settle()
     for (const table of atRisk) refuseSeveralPaths(table, context.batch)
     // A run with a failed statement is rolled back anyway.
     if (doubts.length > 0 && context.batch.failure === null) await reruns.settle(doubts, context)
@@ -94,7 +94,7 @@ class DirectAccess extends TableAccess {
   constructor(missingRows: MissingRows, reruns: Reruns) {
     super(missingRows)
     this.#reruns = reruns
-    this.ids = new ReservedIds(reruns)
+    this.ids = new ReservedIds(reruns.ids)
   }
 
   get hasPendingReads(): boolean {
@@ -116,10 +116,11 @@ class DirectAccess extends TableAccess {
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
     this.lockFirst(shape.table)
-    this.ids.beforeWrite(write)
-    // An earlier lock on the key may belong to a table of another search path.
-    if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
-    this.statements.push(sendAndCount(write).catch(() => undefined))
+    this.ids.write(write, () => {
+      // An earlier lock on the key may belong to a table of another search path.
+      if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
+      this.statements.push(sendAndCount(write).catch(() => undefined))
+    })
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {

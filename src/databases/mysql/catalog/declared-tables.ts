@@ -136,6 +136,15 @@ export const tableCatalog: TableCatalog = {
   },
 
   nextIds,
+
+  async lowestIdFrom(database, { name }, column, id) {
+    const [table, key] = [quoted(name).replace('.', '`.`'), quoted(column)]
+    const [row] = await runQuery(
+      database,
+      `select ${key} as id from ${table} where ${key} >= ${id} order by ${key} limit 1 lock in share mode`,
+    )
+    return row === undefined ? null : BigInt(row['id'] as bigint)
+  },
 }
 
 /** MySQL 8 returns some columns of information_schema as bytes. */

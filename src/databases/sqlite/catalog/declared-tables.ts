@@ -102,7 +102,6 @@ export const tableCatalog: TableCatalog = {
   },
 
   nextIds,
-  reportsTakenIds: true,
 }
 
 /** Matches the body of an index without expressions and without a WHERE clause. */

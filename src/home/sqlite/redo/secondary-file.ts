@@ -15,6 +15,7 @@ import { type Counters, changedCounters, counterTable, readCounters, restoreCoun
 import type { AppFile } from '../file.ts'
 import { NullKeyGuard } from './null-keys.ts'
 import { updateMarker } from '../last-batch-marker.ts'
+import { dropTemporaryTriggers } from '../temporary-triggers.ts'
 import type { Redo } from './redo-log.ts'
 import { replay } from './replay.ts'
 import { refuseAutomerge, refuseForeignIndexes, refuseUnreplayable, schemaChanged, statTables } from './replayability-checks.ts'
@@ -57,7 +58,7 @@ export class SecondaryFile {
   /** Begins a transaction, and starts recording its changes. `waitMs` limits the wait for other programs that are writing to the file. */
   async begin(waitMs?: number): Promise<void> {
     await this.file.begin(waitMs)
-    while (this.#schemaVersion !== this.#currentSchemaVersion) {
+    while (this.#schemaVersion !== this.file.schemaVersion) {
       this.file.rollback()
       this.checkTables()
       await this.file.begin()
@@ -73,7 +74,7 @@ export class SecondaryFile {
   prepare(batch: number): Uint8Array | null {
     this.#nullKeys.check()
     refuseAutomerge(this.file, this.#statTables, 'statement-refused')
-    if (this.#currentSchemaVersion !== this.#schemaVersion) throw schemaChanged(this.file)
+    if (this.file.schemaVersion !== this.#schemaVersion) throw schemaChanged(this.file)
     const rows = this.#session?.changeset() ?? new Uint8Array()
     this.#endSession()
     const numbers = this.#rowids.take()
@@ -152,7 +153,7 @@ export class SecondaryFile {
    * 'table-without-key', 'constraint-deferred' or 'database-unfit'.
    */
   checkTables(): void {
-    const version = this.#currentSchemaVersion
+    const version = this.file.schemaVersion
     refuseUnreplayable(this.file)
     this.#statTables = statTables(this.file)
     refuseAutomerge(this.file, this.#statTables, 'database-unfit')
@@ -164,25 +165,9 @@ export class SecondaryFile {
     this.#schemaVersion = version
   }
 
-  /**
-   * Removes the temporary triggers by editing the schema table directly. `drop trigger` fails if the trigger's table
-   * has been dropped, and the trigger would become active again if the table were recreated.
-   */
   #stopWatching(): void {
-    const { database } = this.file
     this.#schemaVersion = -1
-    database.enableDefensive(false)
-    try {
-      database.exec(`pragma writable_schema = on;
-        delete from temp.sqlite_master where type = 'trigger' and name like 'headrace\\_%' escape '\\'`)
-    } finally {
-      database.exec('pragma writable_schema = reset')
-      database.enableDefensive(true)
-    }
-  }
-
-  get #currentSchemaVersion(): number {
-    return (this.file.statement('pragma schema_version').get() as { schema_version: number }).schema_version
+    dropTemporaryTriggers(this.file.database, 'headrace_')
   }
 
   #endSession(): void {

@@ -108,12 +108,6 @@ export function nextIdOn(engine: Engine): void {
       (database, id) => database.sql`insert into line select ${id}, null, count(*) from line`,
       (database, id) => database.run({ sql: `insert into line (id) select ${id}`, params: [] }),
       (database, id) => database.insertMany('line', [{ id, code: 1 }]),
-      (database, id) =>
-        database.insertMany(
-          'line',
-          [null, id].map((id) => ({ id, code: id ?? 1 })),
-          { onConflict: 'ignore' },
-        ),
       (database, id) => database.sql`insert into line (id, n) values (null, ${id})`,
     ]
     const steps = inserts.map(
@@ -124,8 +118,37 @@ export function nextIdOn(engine: Engine): void {
           return accept((await line.get(id))?.id ?? null)
         },
     )
-    // MariaDB uses up an id for the row that it ignores.
-    expect(await shop.alone(...steps)).toEqual([1, 2, 3, engine === 'sqlite' ? 4 : expect.any(Number), null])
+    expect(await shop.alone(...steps)).toEqual([1, 2, 3, null])
+  })
+
+  it('accepts a statement that skips a row without an id, and then inserts the reserved id', async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    await runExternal('insert into line (code, n) values (1, 0)')
+    const outcomes = await shop.alone(async ({ line }, { databases: { database } }) => {
+      const id = await line.nextId()
+      const rows = [null, id].map((each, at) => ({ id: each, code: at + 1, n: 0 }))
+      await database.insertMany('line', rows, { onConflict: 'ignore' })
+      line.update(id, { n: 7 })
+    })
+    expect([outcomes, await runExternal('select n from line order by code')]).toEqual([[null], [{ n: 0 }, { n: 7 }]])
+  })
+
+  it("gives an id above the handler's earlier rows, or refuses the handler", async () => {
+    const { handle, runExternal } = await openDatabase(engine, `${autoIncrementSchema(engine)}; create table audit (n integer)`)
+    const shop = await startSteps(declarationsOf(handle))
+    await runExternal('create trigger note after insert on line for each row begin insert into audit values (1); end')
+    const inserts =
+      (withSql: boolean): Step =>
+      async ({ line }, { databases: { database } }) => {
+        await database.sql`insert into line (n) values (1)`
+        const id = await line.nextId()
+        await (withSql ? database.sql`insert into line (id, n) values (${id}, 2)` : line.insert({ id, n: 2 }))
+        return accept((await line.get(id)).n)
+      }
+    const bySql = engine === 'sqlite' ? 2 : expect.stringContaining('Insert that row with tables.')
+    expect(await shop.alone(inserts(false), inserts(true))).toEqual([2, bySql])
+    expect((await runExternal('select n from line order by id')).map(({ n }) => n)).toEqual(engine === 'sqlite' ? [1, 2, 1, 2] : [1, 2])
   })
 
   it('notices a taken id although the rows just below it are gone', async () => {
