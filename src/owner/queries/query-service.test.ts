@@ -19,6 +19,7 @@ import { sqlite } from '../../entries/sqlite.ts'
 import type { DecidingHome } from '../../home/contract.ts'
 import { accept, type AnyQuery, type App, type AppOptions, command, defineApp, query, type RunContext } from '../../index.ts'
 import { HeadraceApp } from '../../process/define-app.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { Queries } from './query-service.ts'
 
 const store = sqlite('store', { schema: 'create table if not exists t (id text primary key not null, n integer not null)' })
@@ -120,6 +121,12 @@ describe('a query', () => {
     const hang = query('query.hang', { ...options, input: z.object({}), timeoutMs: 20, load: () => new Promise<never>(() => undefined) })
     const app = await appOf([hang])
     expect(await codeOf(app.query(hang, {}))).toBe('query-timeout')
+  })
+
+  it("reports the timeout of the app's own cache as it is", async () => {
+    const load = () => Promise.reject(new HeadraceError('cache-load-timeout'))
+    const own = query('query.own', { input: z.object({}), key: () => 'k', load })
+    expect(await codeOf((await appOf([own])).query(own, {}))).toBe('cache-load-timeout')
   })
 
   it('also times out while it waits to learn which cached results are invalid', async () => {

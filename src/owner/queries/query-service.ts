@@ -22,6 +22,9 @@ import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
 import { isCalledByRankedRun } from './run-ranks.ts'
 
+/** The errors that a query itself has thrown, which may come from a cache of the app's own. */
+const loadErrors = new WeakSet<HeadraceError>()
+
 export class Queries implements QuerySource {
   readonly recent = new RecentQueries(performance.now())
   readonly #app: string
@@ -177,10 +180,15 @@ export class Queries implements QuerySource {
     // A shared load lacks the caller's rank, so it might wait for the caller's connection.
     if (isCalledByRankedRun()) return this.#cache.peek(name, key) ?? this.#loader.load(message, timeoutMs)
     const options = { hardTimeoutMs: timeoutMs, loadTimeoutMs: timeoutMs, ttlMs: definition.ttlMs ?? resultTtlMsDefault }
+    const load = (): Promise<string> =>
+      this.#loader.load(message, timeoutMs).catch((error: unknown) => {
+        if (HeadraceError.is(error)) loadErrors.add(error)
+        throw error
+      })
     try {
-      return await this.#cache.get(name, key, () => this.#loader.load(message, timeoutMs), options)
+      return await this.#cache.get(name, key, load, options)
     } catch (error) {
-      if (!HeadraceError.is(error) || error.code !== 'cache-load-timeout') throw error
+      if (!HeadraceError.is(error) || error.code !== 'cache-load-timeout' || loadErrors.has(error)) throw error
       throw new HeadraceError('query-timeout', `The query '${name}' did not finish within ${timeoutMs} ms.`)
     }
   }
