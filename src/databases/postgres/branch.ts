@@ -401,7 +401,8 @@ export class PostgresBranch implements Branch {
       // From here on, the branch cannot be cancelled. Cancelling would leave it unknown whether the prepare or commit succeeded.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
-      const preamble = [...this.#takePreamble(), ...(pipelined?.parts ?? []), ...lastScope, ...guards, syncCommitPart]
+      const opening = this.#takePreamble()
+      const preamble = [...opening, ...(pipelined?.parts ?? []), ...lastScope, ...guards, syncCommitPart]
       const results = await this.#sendMessage([...preamble, ...qualified], action)
       const command = results.at(-1)?.command
       // In a failed transaction, COMMIT and PREPARE TRANSACTION both return without an error, but with the command tag ROLLBACK.
@@ -412,6 +413,7 @@ export class PostgresBranch implements Branch {
         )
       this.#state = end
       connection.release()
+      pipelined?.resolve(results.slice(opening.length))
       return results.slice(preamble.length)
     } catch (error) {
       const isSent = this.#state === 'ending'
@@ -422,8 +424,7 @@ export class PostgresBranch implements Branch {
       pipelined?.rejectFailedCall(error)
       throw isSent ? this.#systemSchema.mapError(error) : error
     } finally {
-      // No caller reads the results of the database calls that were pipelined with the commit. The result of the commit shows
-      // whether they took effect.
+      // After a failure, the pipelined calls get no rows. The result of the commit shows that they took no effect.
       pipelined?.resolve([])
     }
   }

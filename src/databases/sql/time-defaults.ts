@@ -48,13 +48,17 @@ export class RisingTime {
   }
 }
 
+/** Matches the readings of the clock that no engine replaces. Next to a replaced reading, they could make the value fall. */
+const otherClock = /\b(?:(?:current_|local|utc_|cur)(?:date|time(?:stamp)?)\b|(?:now|sysdate|unix_timestamp)\(\))/i
+
 /**
  * Returns the time default of a column as a list. `digits` is the number of fractional digits that the column keeps.
- * The list is empty if `sql` has no `clockPlaceholder`, or if the column is too coarse to tell a batch's rows apart.
+ * The list is empty if `sql` has no `clockPlaceholder` or also reads the clock in another way, or if the column is too
+ * coarse to tell a batch's rows apart.
  */
 export function timeDefaultOf(column: string, sql: string, digits: number, isGuarded = false): TimeDefault[] {
   const parts = sql.split(clockPlaceholder)
-  return parts.length > 1 && digits >= 3 ? [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }] : []
+  return parts.length > 1 && digits >= 3 && !otherClock.test(sql) ? [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }] : []
 }
 
 export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {

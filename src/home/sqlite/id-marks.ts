@@ -11,6 +11,7 @@ import {
 import { hasAutoincrement } from '../../databases/sqlite/catalog/declared-tables.ts'
 import type { PackedCall } from '../../databases/sqlite/methods/database-methods.ts'
 import { type PackedRows, packRows, unpackRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
+import { quotedOrComment } from '../../databases/sqlite/methods/large-numbers.ts'
 import { asciiLowerCase, quoteIdentifier } from '../../std/text/sql-names.ts'
 import type { AppFile } from './file.ts'
 
@@ -34,67 +35,70 @@ interface Mark {
 /** A mark is stored just before the next write, so that `nextId` does not come between a handler's write and its `changes()`. */
 export class IdMarks {
   readonly #raised = new Map<string, Mark>()
-  #unstored = new Set<string>()
+  /** The files that may lack one of the raised marks. */
+  readonly #unstored = new Set<AppFile>()
 
   /** Returns the last of the reserved ids. */
   reserve(file: AppFile, request: IdRequest): bigint {
     const key = JSON.stringify([file.name, request.table.identity, request.column])
-    try {
+    return translatingErrors(file, () => {
       const used = [this.#raised.get(key)?.value, storedMarkOf(file, request), highestIdOf(file, request)]
       const value = markAfter(used, request.count)
       this.#raised.set(key, { file, request, value })
-      this.#unstored.add(key)
+      this.#unstored.add(file)
       if (request.onTaken !== undefined && counterNameOf(file, request) === undefined) file.idWatcher.watch(request, value)
       return value
-    } catch (error) {
-      throw sqliteError(file.name, error)
-    }
+    })
   }
 
   beforeCall(file: AppFile, call: PackedCall): void {
     file.idWatcher.beforeCall()
-    if (this.#unstored.size > 0 && mayWrite(call)) this.store(file)
+    if (!this.#unstored.has(file)) return
+    const sql = call.method === 'sql' ? call.parts.join('?').replace(quotedOrComment, ' ') : null
+    if (sql === null ? call.method.startsWith('select') : !writeKeyword.test(sql)) return
+    translatingErrors(file, () => keepingLastWrite(file, sql ?? '', () => this.store(file)))
   }
 
   /** Call this after a rollback to a savepoint, which may have lowered the marks. */
   afterRollback(): void {
-    this.#unstored = new Set(this.#raised.keys())
     for (const { file } of this.#raised.values()) {
-      try {
-        file.idWatcher.createTriggers()
-      } catch (error) {
-        throw sqliteError(file.name, error)
-      }
+      this.#unstored.add(file)
+      translatingErrors(file, () => file.idWatcher.createTriggers())
     }
   }
 
   store(file: AppFile): void {
-    for (const key of this.#unstored) {
-      const mark = this.#raised.get(key) as Mark
-      if (mark.file !== file) continue
-      try {
-        keepingLastWrite(file, () => store(mark))
-      } catch (error) {
-        throw sqliteError(file.name, error)
-      }
-      this.#unstored.delete(key)
-    }
+    if (!this.#unstored.has(file)) return
+    for (const mark of this.#raised.values()) if (mark.file === file) translatingErrors(file, () => store(mark))
+    this.#unstored.delete(file)
   }
 }
 
-const mayWrite = (call: PackedCall): boolean =>
-  call.method === 'sql' ? /\b(insert|replace|update|delete)\b/i.test(call.parts.join('?')) : !call.method.startsWith('select')
+const writeKeyword = /\b(insert|replace\s+into|update|delete)\b/i
 
-/** Runs `write`, and then gives `changes()` and `last_insert_rowid()` their earlier values, which only another write can do. */
-function keepingLastWrite(file: AppFile, write: () => void): void {
+function translatingErrors<T>(file: AppFile, action: () => T): T {
+  try {
+    return action()
+  } catch (error) {
+    throw sqliteError(file.name, error)
+  }
+}
+
+/**
+ * Runs `write`, and then gives `last_insert_rowid()` and `changes()` their earlier values, which only another write can
+ * do. That takes a row for each change, so `changes()` is restored only if `nextSql` or the schema may read it.
+ */
+function keepingLastWrite(file: AppFile, nextSql: string, write: () => void): void {
   const last = file.statement('select changes() as count, cast(last_insert_rowid() as text) as id').get() as { count: number; id: string }
   write()
+  const isRead = (): boolean =>
+    /\bchanges\s*\(/i.test(nextSql) || selectText(file, "select name from sqlite_master where sql like '%changes%()%'") !== undefined
   file.statement('create temp table if not exists headrace_last_write (unused)').run()
   file.statement('delete from temp.headrace_last_write').run()
   file
     .statement(`with recursive copy (n) as (select 1 union all select n + 1 from copy where n < ?)
       replace into temp.headrace_last_write (rowid) select cast(? as integer) from copy`)
-    .run(last.count, last.id)
+    .run(last.count > 1 && isRead() ? last.count : 1, last.id)
   if (last.count === 0) file.statement('delete from temp.headrace_last_write where 0').run()
 }
 
@@ -105,14 +109,12 @@ export function skippingReservedIds(file: AppFile, call: PackedCall): PackedCall
   const insert = call as InsertCall<PackedRows>
   const { columns, values } = insert.rows
   if (columns.includes(ids.column) && !values.includes(null)) return call
-  try {
+  return translatingErrors(file, () => {
     const mark = markAfter([storedMarkOf(file, ids)], 0)
     if (mark === 0n || mark <= highestIdOf(file, ids)) return call
     const numbered = withIdsAfter(mark, { ...insert, rows: unpackRows(insert.rows) }, ids.column, (id) => (id ?? null) === null)
     return { ...numbered, rows: packRows(numbered.rows) }
-  } catch (error) {
-    throw sqliteError(file.name, error)
-  }
+  })
 }
 
 const storedMarkOf = (file: AppFile, { table, column }: IdColumn): string | undefined =>

@@ -1,9 +1,11 @@
 /** Tests the default times of new rows on PostgreSQL, MySQL and MariaDB. */
 import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
+import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { table } from '../../index.ts'
+import { accept, command, defineApp, table } from '../../index.ts'
 import { insertsOf, insertTimesOn, tiesSql } from './test-support/insert-time-conformance.ts'
 
 for (const engine of ['postgres', 'mariadb'] as const) {
@@ -26,6 +28,39 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal("select distinct note, until = since + interval '1 day' as agrees from price")).toEqual([
         { note: 'now()', agrees: true },
       ])
+    })
+
+    it('returns to the clock after a batch whose writes were sent with the commit', async () => {
+      const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
+      const insert = command('insert', {
+        input: z.array(z.number()),
+        key: () => 'k',
+        tables: { post: table<{ id: number }>(handle, 'post') },
+        run({ input, tables: { post } }) {
+          for (const id of input) post.insert({ id })
+          return accept()
+        },
+      })
+      const app = await startForTest(defineApp({ name: 'times', commands: [insert], dataDir: temporaryFolder() }))
+      await app.submit(insert, Array(120).fill(0))
+      await runExternal('select pg_sleep(0.15)')
+      await app.submit(insert, [2, 3, 4])
+      expect(await runExternal(tiesSql('at'))).toEqual([])
+    })
+
+    it('keeps the plain default on both sides of a foreign key that compares two default times', async () => {
+      const { handle } = await openDatabase(
+        engine,
+        `create table post (id integer, at timestamptz default now(), primary key (id, at));
+          create table tag (id integer, at timestamptz default now(), foreign key (id, at) references post)`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post'), tag: table(handle, 'tag') })
+      const steps = [1, 2].map(
+        (id): Step =>
+          (tables) =>
+            void ['post', 'tag', 'tag'].map((name) => tables[name].insert({ id })),
+      )
+      expect(await shop.batch(...steps)).toEqual([null, null])
     })
 
     it('gives rising times despite a policy or a domain, and keeps a default that allows no other value', async () => {

@@ -1,13 +1,30 @@
 /** Tests the default times of new rows on SQLite, and the rule that carries them from one segment to the next. */
 import { expect, it } from 'vitest'
+import { openDatabase, startSteps } from '../../../test/support/tables.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
+import { table } from '../../index.ts'
 import { detach } from '../../std/async/detach.ts'
 import { InsertTimes } from './insert-times.ts'
-import { insertTimesOn } from './test-support/insert-time-conformance.ts'
+import { insertsOf, insertTimesOn } from './test-support/insert-time-conformance.ts'
 
 insertTimesOn('sqlite')
+
+it('stores what the plain default stores, apart from the time', async () => {
+  const { handle, runExternal } = await openDatabase(
+    'sqlite',
+    `create table post (id integer primary key, nanos integer default (cast(unixepoch('subsec') * 1000 as integer) * 1000000),
+      note text default (json_object('at', datetime('now', 'subsec'), 'deliver', 'now', 'unit', 'julianday()')),
+      label text default (round(unixepoch('subsec') * 1000)), untyped default (round(unixepoch('subsec'))),
+      millis integer default (unixepoch() * 1000 + substr(strftime('%f'), 4)))`,
+  )
+  const shop = await startSteps({ post: table(handle, 'post') })
+  await runExternal('insert into post (id) values (0)')
+  expect(await shop.batch(...insertsOf(1, 3))).toEqual([null, null, null])
+  const forms = "typeof(nanos), json_remove(note, '$.at'), substr(label, -2), typeof(untyped), abs(millis - nanos / 1000000) < 2"
+  expect(await runExternal(`select distinct ${forms} from post`)).toHaveLength(1)
+})
 
 it('continues after the times of the previous segment, and returns to the clock when that has passed them', () => {
   const schema = { timeDefaults: [{ column: 'at', parts: [], stepUs: 1_000 }] } as unknown as TableSchema

@@ -24,7 +24,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
       isNotNull: column === key,
       defaultSql: null,
       isComputed: false,
-      mayInsert: true,
+      mayReplaceDefault: true,
       isDefaultGuarded: false,
       labels: [],
       isExact: true,

@@ -36,6 +36,11 @@ const functionMayWrite = String.raw`case (select lanname from pg_language where 
 const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}`)}
   or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal and ${functionMayWrite}))`
 
+/** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */
+const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conkey, k.confkey) as pair (child, parent), pg_attribute a, pg_attribute b
+  where k.contype = 'f' and (a.attrelid, a.attnum, b.attrelid, b.attnum) = (k.conrelid, pair.child, k.confrelid, pair.parent) and a.atthasdef
+    and (k.conrelid = any(oids) and a.attname = c.attname or k.confrelid = any(oids) and b.attname = c.attname))`
+
 /** The bits of `pg_trigger.tgtype` that identify a statement-level UPDATE trigger. */
 const updateTrigger = 16
 const rowOrUpdateTrigger = 17
@@ -54,7 +59,7 @@ const describeQuery = (
   'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull or typtype = 'd',
       'defaultSql', case attidentity when 'a' then '${alwaysIdentity}' when 'd' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
       'isComputed', exists (select from pg_attribute a where a.attrelid = any(oids) and a.attname = c.attname and a.attgenerated <> ''),
-      'mayInsert', has_column_privilege(attrelid, attnum, 'insert'),
+      'mayReplaceDefault', has_column_privilege(attrelid, attnum, 'insert') and not (atthasdef and ${sharesDefaultWithKey}),
       'isDefaultGuarded', typtype = 'd'
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),
       'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
@@ -116,7 +121,7 @@ interface TableDescription {
     readonly isNotNull: boolean
     readonly defaultSql: string | null
     readonly isComputed: boolean
-    readonly mayInsert: boolean
+    readonly mayReplaceDefault: boolean
     /** True if a domain or a policy may refuse another value than the default. */
     readonly isDefaultGuarded: boolean
     readonly labels: readonly string[]

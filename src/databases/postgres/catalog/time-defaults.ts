@@ -15,13 +15,13 @@ export function timeDefaultsOf(
     readonly name: string
     readonly type: string
     readonly defaultSql: string | null
-    readonly mayInsert: boolean
+    readonly mayReplaceDefault: boolean
     readonly isDefaultGuarded: boolean
   }[],
   checks: readonly string[],
 ): TimeDefault[] {
-  return columns.flatMap(({ name, type, defaultSql, mayInsert, isDefaultGuarded }) => {
-    if (defaultSql === null || type === 'date' || !mayInsert) return []
+  return columns.flatMap(({ name, type, defaultSql, mayReplaceDefault, isDefaultGuarded }) => {
+    if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
     const sql = withPlaceholders(defaultSql)
     const digits = type === 'bigint' && /\b1000\b/.test(sql) ? 3 : digitsIn(`${type} ${sql}`)
     const defaults = guardedByChecks(timeDefaultOf(name, sql, digits, isDefaultGuarded), checks)

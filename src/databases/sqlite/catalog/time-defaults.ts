@@ -4,19 +4,31 @@ import { clockPlaceholder, leadUsMax, RisingTime, timeDefaultOf } from '../../sq
 import type { TimeDefault } from '../../table-contract.ts'
 import type { PackedRows } from '../methods/flattened-row-values.ts'
 
+/**
+ * Matches the start of a date function up to its time argument, if that is 'now' or is left out. It also matches quoted
+ * text, so that no call is found inside.
+ */
+const quotedOrClock =
+  /'[^']*'|"[^"]*"|\b((?:date|time|datetime|unixepoch|julianday)\s*\(|strftime\s*\(\s*'[^']*'(?:\s*,)?)\s*(?:'now'|(?=\)|('subsec)))/gi
+
 export function timeDefaultsOf(name: string, defaultSql: string | null): TimeDefault[] {
-  // A quoted string is a constant. SQLite reports an expression without its outer parentheses.
-  if (defaultSql === null || /^('([^']|'')*'|"[^"]*")$/.test(defaultSql) || !/%[fJ]|subsec|julianday/i.test(defaultSql)) return []
-  // The date functions also read the clock if the time is left out.
-  const sql = defaultSql
-    .replace(/(?<=[(,]\s*)'now'(?=\s*[,)])/gi, clockPlaceholder)
-    .replace(/(\b(?:(?:date)?time|unixepoch|julianday)\s*\(|\bstrftime\s*\(\s*'[^']*'\s*,)(?=\s*'subsec)/gi, `$1${clockPlaceholder}, `)
-    .replace(/\bjulianday\s*\((?=\s*\))/gi, `$&${clockPlaceholder}`)
-    .replace(/\bstrftime\s*\(\s*'[^']*'(?=\s*\))/gi, `$&, ${clockPlaceholder}`)
+  if (defaultSql === null || !/%[fJ]|subsec|julianday/i.test(defaultSql)) return []
+  const sql = defaultSql.replace(quotedOrClock, (quoted, start: string | undefined, modifier: string | undefined) =>
+    start === undefined ? quoted : `${start}${start.endsWith("'") ? ', ' : ''}${clockPlaceholder}${modifier === undefined ? '' : ', '}`,
+  )
   return timeDefaultOf(name, `${sql}\n`, 3)
 }
 
 export const clockSql = "cast(round(unixepoch('subsec') * 1000) as integer) * 1000"
+
+/** A whole number that SQLite must receive as a real, because a column without a numeric type stores an integer differently. */
+export class WholeReal {
+  readonly text: string
+
+  constructor(value: number) {
+    this.text = value.toExponential(18)
+  }
+}
 
 /** Replaces each `RisingTime` in the rows with its value. */
 export function withTimeValues(rows: PackedRows, query: (text: string, values: readonly SqlValue[]) => Row[]): PackedRows {
@@ -32,8 +44,13 @@ export function withTimeValues(rows: PackedRows, query: (text: string, values: r
     )
     // Like 'now', a time with a zone is not shifted by the modifier 'utc'.
     const sql = (times[0] as RisingTime).sqlAt("datetime(value / 1e6, 'unixepoch', 'subsec') || 'Z'")
-    const results = query(`select ${sql} as result from json_each(?) order by key`, [JSON.stringify(timesUs)])
-    for (const [index, { result }] of results.entries()) values[index * width + position] = result
+    const results = query(
+      `with defaults as materialized (select key, ${sql} as result from json_each(?))
+        select result, typeof(result) = 'real' and result = round(result) as is_whole_real from defaults order by key`,
+      [JSON.stringify(timesUs)],
+    )
+    for (const [index, { result, is_whole_real }] of results.entries())
+      values[index * width + position] = is_whole_real === 1 ? (new WholeReal(Number(result)) as unknown as SqlValue) : result
   }
   return { ...rows, values }
 }

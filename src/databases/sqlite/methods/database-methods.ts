@@ -42,7 +42,7 @@ import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numb
 import { type PackedRows, packRows, withoutColumns } from './flattened-row-values.ts'
 import { isCheckFailure, type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
 import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
-import { withTimeValues } from '../catalog/time-defaults.ts'
+import { WholeReal, withTimeValues } from '../catalog/time-defaults.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 /** A call of a database method, with its row arguments in the form of `PackedRows`. */
@@ -83,17 +83,19 @@ export class DatabaseMethods {
     this.#names = new IdentifierQuoter(name, { quote: '"', lengthMax: 128, hasSchemas: false })
     this.#database = database
     this.#readOnly = readOnly
-    const query = (text: string, values: PackedRows['values']): Row[] =>
-      this.#withStatement(text, (statement) =>
-        allRows(
-          database,
-          statement,
-          values.map((value) => toParameter(value, 'a key')),
-        ),
-      )
-    this.#legacyKeys = new LegacyKeys(name, this.#names, query)
-    this.#keys = new TableKeys(query)
-    this.#withTimes = (rows) => withTimeValues(rows, query)
+    const queryWith =
+      (read: typeof allRows) =>
+      (text: string, values: PackedRows['values']): Row[] =>
+        this.#withStatement(text, (statement) =>
+          read(
+            database,
+            statement,
+            values.map((value) => toParameter(value, 'a key')),
+          ),
+        )
+    this.#legacyKeys = new LegacyKeys(name, this.#names, queryWith(allRows))
+    this.#keys = new TableKeys(queryWith(allRows))
+    this.#withTimes = (rows) => withTimeValues(rows, queryWith(exactRows))
   }
 
   /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
@@ -158,7 +160,7 @@ export class DatabaseMethods {
 
   #runSql(call: SqlCall): SqliteOrmResult {
     const { parts, values } = expandLists(call, listExpansion)
-    const text = values.some(hasTinyFraction) ? withTinyNumbers(parts, values) : parts.join('?')
+    const text = values.some(isBoundAsText) ? withNumbersAsText(parts, values) : parts.join('?')
     const refused = refusedStatement.exec(text)?.[1]
     if (refused !== undefined) throw statementRefusedError(refused, this.#name)
     refuseSystemTables(text, this.#name)
@@ -195,7 +197,7 @@ export class DatabaseMethods {
     const keys = this.#keysIn(table, column, keyValues)
     const { values } = keys
     const head = `select ${this.#selectList(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
-    if (values.length === 1 && !hasTinyFraction(values[0]))
+    if (values.length === 1 && !isBoundAsText(values[0]))
       return this.#withStatement(`${head} = ?${limitOf(options)}`, (statement) =>
         rowsOf(this.#database, statement, [toParameter(values[0], column)]),
       )
@@ -224,7 +226,7 @@ export class DatabaseMethods {
         const key = keys.values.slice(start, start + by.length)
         const found = rowsOf(
           this.#database,
-          key.some(hasTinyFraction) ? this.#prepared(withTinyNumbers(splitAtPlaceholders(text), key)) : statement,
+          key.some(isBoundAsText) ? this.#prepared(withNumbersAsText(splitAtPlaceholders(text), key)) : statement,
           keys.columns.map((column, position) => toParameter(key[position], column)),
         )
         const keyAt = found.columns.length - 1
@@ -294,7 +296,7 @@ export class DatabaseMethods {
         count += this.#insertRow(upsert, update, rows, start, countChanges) ?? 0
       return count
     }
-    return rows.isUniform && rows.values.some(hasTinyFraction)
+    return rows.isUniform && rows.values.some(isBoundAsText)
       ? upsertEach(0, rows.values.length)
       : this.#insertInChunks(head, rows, tail, upsertEach)
   }
@@ -333,7 +335,7 @@ export class DatabaseMethods {
   ): T {
     const rowValues = positions.map((position) => values[start + position])
     const parameters = positions.map((position, index) => toParameter(rowValues[index], columns[position] as string))
-    return this.#withStatement(rowValues.some(hasTinyFraction) ? withTinyNumbers(parts, rowValues) : text, (statement) =>
+    return this.#withStatement(rowValues.some(isBoundAsText) ? withNumbersAsText(parts, rowValues) : text, (statement) =>
       run(statement, parameters),
     )
   }
@@ -390,7 +392,7 @@ export class DatabaseMethods {
     const one = `(${columns.map(() => '?').join(', ')})`
     const textOf = (count: number): string => `${head}${Array(count).fill(one).join(', ')}${tail}`
     if (!rows.isUniform) throw this.#mismatchedColumnsError(textOf(1))
-    if (values.some(hasTinyFraction)) return this.#runForEachRow(textOf(1), columns, rows)
+    if (values.some(isBoundAsText)) return this.#runForEachRow(textOf(1), columns, rows)
     let changed = 0
     let next = 0
     for (const count of insertSizes) {
@@ -417,16 +419,16 @@ export class DatabaseMethods {
   #runForEachRow(text: string, columns: readonly string[], { columns: inputColumns, values, isUniform }: PackedRows): number {
     if (!isUniform) throw this.#mismatchedColumnsError(text)
     const positions = columns.map((column) => inputColumns.indexOf(column))
-    const hasTiny = values.some(hasTinyFraction)
+    const hasNumberAsText = values.some(isBoundAsText)
     return this.#withStatement(text, (statement) => {
       let changed = 0
       const parameters: BindValue[] = []
       for (let start = 0; start < values.length; start += inputColumns.length) {
         for (let index = 0; index < positions.length; index++)
           parameters[index] = toParameter(values[start + (positions[index] as number)], columns[index] as string)
-        const forRow = hasTiny
+        const forRow = hasNumberAsText
           ? this.#prepared(
-              withTinyNumbers(
+              withNumbersAsText(
                 splitAtPlaceholders(text),
                 positions.map((position) => values[start + position]),
               ),
@@ -522,7 +524,7 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
       // 2^53 would be rounded.
       if (Number.isSafeInteger(value)) return BigInt(value)
       if (Number.isNaN(value)) throw valueRefusedError(value, column)
-      return hasTinyFraction(value) ? value.toExponential(18) : value
+      return isBoundAsText(value) ? value.toExponential(18) : value
     case 'bigint':
       return value
     case 'boolean':
@@ -530,23 +532,24 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
     default:
       if (value === null || value instanceof Uint8Array) return value
       if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString()
+      if (value instanceof WholeReal) return value.text
       throw valueRefusedError(value, column)
   }
 }
 
 /**
- * Detects a number that is very slightly greater than 0 or -1, for which the driver would bind 0. Such a number is
- * bound as text, and the SQL statement converts it back to a number.
+ * Detects a number that is very slightly greater than 0 or -1, for which the driver would bind 0, and a
+ * `WholeReal`. Such a number is bound as text, and the SQL statement converts it back to a number.
  */
-const hasTinyFraction = (value: SqlValue | undefined): boolean =>
-  typeof value === 'number' && !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON
+const isBoundAsText = (value: SqlValue | undefined): boolean =>
+  typeof value === 'number' ? !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON : value instanceof WholeReal
 
 /** Splits a statement at its placeholders. A question mark inside a quoted name is not a placeholder. */
 const splitAtPlaceholders = (text: string): string[] =>
   text.replace(/"[^"]*"|'[^']*'|\?/g, (found) => (found === '?' ? '\0' : found)).split('\0')
 
-const withTinyNumbers = (parts: readonly string[], values: PackedRows['values']): string =>
-  parts.reduce((text, part, index) => `${text}${hasTinyFraction(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
+const withNumbersAsText = (parts: readonly string[], values: PackedRows['values']): string =>
+  parts.reduce((text, part, index) => `${text}${isBoundAsText(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
 
 /**
  * Returns the values as a JSON array, or null if JSON cannot represent them exactly. That is the case for bytes, and
@@ -555,7 +558,7 @@ const withTinyNumbers = (parts: readonly string[], values: PackedRows['values'])
 function asJson(values: PackedRows['values'], column: string): string | null {
   const plain: BindValue[] = []
   for (const each of values) {
-    if (hasTinyFraction(each)) return null
+    if (isBoundAsText(each)) return null
     const value = Number.isSafeInteger(each) ? (each as number) : toParameter(each, column)
     if (typeof value === 'string' || Number.isSafeInteger(value)) plain.push(value)
     else if (typeof value === 'bigint' && isSafe(value)) plain.push(Number(value))

@@ -16,7 +16,7 @@ import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 export const isLargeInteger = (value: SqlValue | undefined): value is number =>
   typeof value === 'number' && value !== (value | 0) && Number.isSafeInteger(value)
 
-const quotedOrComment = /('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|--[^\n]*|\/\*[\s\S]*?\*\//g
+export const quotedOrComment = /('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|--[^\n]*|\/\*[\s\S]*?\*\//g
 
 /**
  * Takes the SQL text around a statement's parameters. Returns, for each parameter, whether it is next to one of the
