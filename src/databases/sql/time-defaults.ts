@@ -58,7 +58,9 @@ const otherClock = /\b(?:(?:current_|local|utc_|cur)(?:date|time(?:stamp)?)\b|(?
  */
 export function timeDefaultOf(column: string, sql: string, digits: number, isGuarded = false): TimeDefault[] {
   const parts = sql.split(clockPlaceholder)
-  return parts.length > 1 && digits >= 3 && !otherClock.test(sql) ? [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }] : []
+  return parts.length > 1 && digits >= 3 && !otherClock.test(sql.replace(/'[^']*'/g, ''))
+    ? [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }]
+    : []
 }
 
 export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {

@@ -34,6 +34,8 @@ const spellings: Record<Engine, readonly string[]> = {
     "integer default (cast(unixepoch('now', 'subsec') * 1000 as integer))",
     "real default (julianday('now'))",
     'real default (julianday())',
+    "text default (strftime('%Y-%m-%d %H:%M:%f' || 'Z', 'now', 'localtime'))",
+    "integer default (cast((julianday('now') - 2440587.5) * 86400000 as integer))",
   ],
 }
 
