@@ -6,7 +6,8 @@
  * SQLite reports each collision. On MySQL, `tables` can only see that it *meets* a row with the id, which it has not
  * inserted itself. The handler's SQL may have done that on purpose. But the engine's counter has now passed the id, and a
  * rollback does not lower it. So the rerun *reuses* the id, which the engine can no longer generate. If no row has the id
- * at that moment, any row that the rerun meets is the handler's own.
+ * at that moment, any row that the rerun meets is the handler's own. A reused id is given up if a row has it, or has a
+ * higher one, because ids must rise. A handler whose SQL then needs a new id in every run is refused.
  */
 import type { Row } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
@@ -43,8 +44,8 @@ class TableIds {
   /** By the text of an id: true, or a promise of it, once `tables` has inserted the row. */
   readonly isOwn = new Map<string, boolean | Promise<boolean>>()
   readonly met = new Set<string>()
-  /** Set if a reused id was not above all rows. */
-  obstacle: 'same id' | 'higher id' | null = null
+  /** By a reused id that was not above all rows: the lowest stored id from there on. */
+  readonly obstacles = new Map<bigint, bigint>()
 }
 
 /** The ids of one run of a command that runs alone. */
@@ -68,10 +69,10 @@ export class ReservedIds {
     const ids = entryOf(this.#tables, table, () => new TableIds())
     const reused = passed.get(table.id)?.[ids.given.length]
     if (reused !== undefined)
-      this.#check(catalog.lowestIdFrom(database, schema, key[0] as string, reused), (lowest) => {
-        if (lowest === reused) ids.obstacle = 'same id'
-        else if (lowest !== null) ids.obstacle ??= 'higher id'
-      })
+      this.#check(
+        catalog.lowestIdFrom(database, schema, key[0] as string, reused),
+        (lowest) => lowest !== null && ids.obstacles.set(reused, lowest),
+      )
     const id = reused ?? (await reserve(table, gap))
     ids.given.push(id)
     ids.isOwn.set(String(id), false)
@@ -100,13 +101,16 @@ export class ReservedIds {
   async settle(): Promise<void> {
     await Promise.all(this.#checks)
     const { passed } = this.#history
-    for (const [table, { given, met, obstacle }] of this.#tables) {
-      const reused = passed.get(table.id) ?? []
+    for (const [table, { given, met, obstacles }] of this.#tables) {
+      if ([...obstacles].some(([id, lowest]) => lowest > id && met.has(String(id))))
+        throw refusal(
+          table,
+          'SQL inserts an id from nextId() after a row without an id, and tables then uses it. Insert that row with tables.',
+        )
+      const firstBlocked = given.findIndex((id) => obstacles.has(id))
       const metCount = given.findLastIndex((id) => met.has(String(id))) + 1
-      if (obstacle === null && metCount <= reused.length) continue
-      if (obstacle === 'higher id' && reused.some((id) => met.has(String(id))))
-        throw refusal(table, 'rows without an id precede a row that SQL inserts with an id from nextId(). Insert that row with tables.')
-      passed.set(table.id, obstacle === null ? given.slice(0, metCount) : [])
+      if (firstBlocked === -1 && metCount <= (passed.get(table.id)?.length ?? 0)) continue
+      passed.set(table.id, given.slice(0, firstBlocked === -1 ? metCount : firstBlocked))
       this.#collision = table
     }
     if (this.#collision === null) return

@@ -151,6 +151,21 @@ export function nextIdOn(engine: Engine): void {
     expect((await runExternal('select n from line order by id')).map(({ n }) => n)).toEqual(engine === 'sqlite' ? [1, 2, 1, 2] : [1, 2])
   })
 
+  it("keeps the id that the handler's SQL inserts, and replaces a later id that the engine takes", async () => {
+    const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
+    const shop = await startSteps(declarationsOf(handle))
+    const outcomes = await shop.alone(async ({ line }, { databases: { database } }) => {
+      const first = await line.nextId()
+      await database.sql`insert into line (id, n) values (${first}, 0)`
+      line.add(first, { n: 1 })
+      await database.sql`insert into line (n) values (2)`
+      const second = await line.nextId()
+      await database.sql`insert into line (n) values (3)`
+      line.upsert({ id: second, n: 4 })
+    })
+    expect([outcomes, (await runExternal('select n from line order by id')).map(({ n }) => n)]).toEqual([[null], [1, 2, 3, 4]])
+  })
+
   it('notices a taken id although the rows just below it are gone', async () => {
     const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
     const shop = await startSteps(declarationsOf(handle))
