@@ -23,7 +23,8 @@ export function timeDefaultsOf(
   return columns.flatMap(({ name, type, defaultSql, mayReplaceDefault, isDefaultGuarded }) => {
     if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
     const sql = withPlaceholders(defaultSql)
-    const digits = type === 'bigint' && /\b1000\b/.test(sql) ? 3 : digitsIn(`${type} ${sql}`)
+    const isInMilliseconds = (type === 'bigint' && /\b1000\b/.test(sql)) || /date_trunc\('m(illi|s)/i.test(sql)
+    const digits = isInMilliseconds ? 3 : digitsIn(`${type} ${sql}`)
     const defaults = guardedByChecks(timeDefaultOf(name, sql, digits, isDefaultGuarded), checks)
     // `clock_timestamp()` rises by itself, and is closer to the clock than a time behind `now()`.
     return defaults.filter(({ isGuarded }) => !isGuarded || !defaultSql.includes('clock_timestamp()'))

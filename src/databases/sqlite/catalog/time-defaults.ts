@@ -9,15 +9,16 @@ import type { PackedRows } from '../methods/flattened-row-values.ts'
  * text, so that no call is found inside.
  */
 const quotedOrClock =
-  /'[^']*'|"[^"]*"|\b((?:date|time|datetime|unixepoch|julianday)\s*\(|strftime\s*\((?:'[^']*'|[^'(),])+(?:,|(?=\))))\s*(?:'now'|(?=\)|('subsec)))/gi
+  /'[^']*'|"[^"]*"|\b((?:date|time|datetime|unixepoch|julianday)\s*\(|strftime\s*\((?:'[^']*'|[^'(),])+(?:,|(?=\))))\s*(?:'now'|\('now'\)|(?=\)|('subsec)))/gi
 
 export function timeDefaultsOf(name: string, defaultSql: string | null): TimeDefault[] {
   if (defaultSql === null || !/%[fJ]|subsec|julianday/i.test(defaultSql)) return []
   const sql = defaultSql.replace(quotedOrClock, (quoted, start: string | undefined, modifier: string | undefined) =>
     start === undefined ? quoted : `${start}${/[(,]$/.test(start) ? '' : ', '}${clockPlaceholder}${modifier === undefined ? '' : ', '}`,
   )
-  // A Julian day is inexact. With an epoch that is 0.2 ms earlier, a cast to whole milliseconds never gives the previous one.
-  return timeDefaultOf(name, `${sql.replace(/\b2440587\.5\b/g, '2440587.499999998')}\n`, 3)
+  const defaults = timeDefaultOf(name, `${sql}\n`, 3)
+  // A Julian day is inexact, so a cast of its multiple may give the previous millisecond.
+  return /julianday.*\*|\*.*julianday/is.test(sql) ? defaults.map((each) => ({ ...each, stepUs: 2 * each.stepUs })) : defaults
 }
 
 export const clockSql = "cast(round(unixepoch('subsec') * 1000) as integer) * 1000"

@@ -17,6 +17,7 @@ const spellings: Record<Engine, readonly string[]> = {
     "timestamp default (now() at time zone 'utc')",
     "timestamptz default now() + interval '1 day'",
     'bigint default extract(epoch from now()) * 1000',
+    "timestamptz default date_trunc('milliseconds', now())",
   ],
   mariadb: [
     'datetime(3) not null default current_timestamp(3)',
@@ -35,7 +36,7 @@ const spellings: Record<Engine, readonly string[]> = {
     "real default (julianday('now'))",
     'real default (julianday())',
     "text default (strftime('%Y-%m-%d %H:%M:%f' || 'Z', 'now', 'localtime'))",
-    "integer default (cast((julianday('now') - 2440587.5) * 86400000 as integer))",
+    "integer default (cast((julianday(('now')) - julianday('1970-01-01')) * 86400000 as integer))",
   ],
 }
 
