@@ -70,9 +70,14 @@ export function guardedByChecks(defaults: readonly TimeDefault[], checks: readon
 
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
-/** Returns the lowest precision that follows one of the words for a time in `sql`, as in `timestamp(3)`, or 6 if there is none. */
-export const digitsIn = (sql: string): number =>
-  Math.min(6, ...[...sql.matchAll(/(?:timestamp(?:tz)?|datetime)\((\d)\)/gi)].map(([, digits]) => Number(digits)))
+/**
+ * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Another type than a time,
+ * or a truncation, may keep any precision, so milliseconds are assumed at most.
+ */
+export function digitsIn(type: string, sql: string): number {
+  const stated = [...`${type} ${sql}`.matchAll(/time(?:stamp)?(?:tz)?\((\d)\)/gi)].map(([, digits]) => Number(digits))
+  return Math.min(/^(date)?time/i.test(type) && !/date_(trunc|bin)/i.test(sql) ? 6 : 3, ...stated)
+}
 
 /** Returns the end of a select list that reads the clock, if one of the tables needs it. `clockIn` reads the result. */
 export const clockColumn = (tables: readonly TableSchema[], currentSql: string, defaultSql = currentSql): string =>

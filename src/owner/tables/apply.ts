@@ -46,7 +46,7 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   if (parts.length > 1) return requeue(attempt, parts)
   try {
     const layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
-    if (layout.guardedTimes.length > 0) beginGuardedTimes(attempt, commands, layout)
+    if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, commands)
@@ -67,10 +67,10 @@ function requeue({ remainingSegments }: AttemptState, segments: readonly (readon
   for (const segment of segments.toReversed()) remainingSegments.push(segment)
 }
 
-function beginGuardedTimes({ remainingSegments, violations }: AttemptState, commands: readonly Command[], layout: BoundTables): void {
+function beginTimes({ remainingSegments, violations }: AttemptState, commands: readonly Command[], layout: BoundTables): void {
   const commandCount = remainingSegments.reduce((count, { length }) => count + length, commands.length)
-  for (const times of layout.guardedTimes) times.begin(commandCount)
-  violations.expectRefusal(commands, 'time')
+  for (const times of layout.insertTimes) times.begin(commandCount)
+  if (layout.hasGuardedTimes) violations.expectRefusal(commands, 'time')
 }
 
 /** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */
@@ -85,7 +85,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const { timeoutMs } = segment
   await runInSavepoints(attempt, segment, {
     async run(context) {
-      for (const times of layout.guardedTimes) times.isRerun = attempt.violations.mayHaveRefused(context, 'time')
+      for (const times of layout.insertTimes) times.isRerun = attempt.violations.mayHaveRefused(context, 'time')
       return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )
@@ -96,7 +96,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
     },
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
-  if (batch.failure === null) await layout.verify()
+  if (batch.failure === null) await layout.verify(batch)
 }
 
 /**
@@ -169,12 +169,12 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   const decidedAt = performance.now()
   results.times.decideMs += decidedAt - startedAt
   if (mayDefer && batch.pipelineCalls !== undefined && attempt.remainingSegments.length === 0 && attempt.deferred === null) {
-    batch.pipelineCalls(() => Promise.all([segment.flush(), layout.verify()]), true).catch(() => schemas.clear())
+    batch.pipelineCalls(() => Promise.all([segment.flush(), layout.verify(batch)]), true).catch(() => schemas.clear())
     return
   }
   // `verify` checks the table definitions, and fails if a table was altered. That is not a failure of a handler, so its error is
   // rethrown unchanged.
-  const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify()])])
+  const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify(batch)])])
   // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
   const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason

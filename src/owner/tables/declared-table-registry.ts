@@ -70,8 +70,9 @@ export interface Binding {
 export type PredictedRow = Readonly<Record<string, Predicted>>
 
 export class BoundTables {
-  /** The times of the tables that have a guarded default. See `insert-times.ts`. */
-  readonly guardedTimes: readonly InsertTimes[]
+  /** The times of the tables that have a time default. See `insert-times.ts`. */
+  readonly insertTimes: readonly InsertTimes[]
+  readonly hasGuardedTimes: boolean
   /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
   readonly #tables: readonly BoundTable[]
@@ -79,7 +80,8 @@ export class BoundTables {
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
 
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
-    this.guardedTimes = tables.filter(({ schema }) => hasGuardedTimes(schema)).map(({ insertTimes }) => insertTimes)
+    this.insertTimes = tables.filter(({ schema: { timeDefaults = [] } }) => timeDefaults.length > 0).map((table) => table.insertTimes)
+    this.hasGuardedTimes = tables.some(({ schema }) => hasGuardedTimes(schema))
     this.triggerMayTakeId =
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)
@@ -133,7 +135,7 @@ export class BoundTables {
    * Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the last statement
    * of the segment (the group of commands that share these tables).
    */
-  verify(): Promise<unknown> {
+  verify(batch: Batch): Promise<unknown> {
     const byDatabase = [...groupBy(this.#tables, ({ database }) => database)]
     // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
     const schemasOf = (tables: readonly BoundTable[]): TableSchema[] =>
@@ -141,7 +143,8 @@ export class BoundTables {
     return Promise.all(
       byDatabase.map(async ([database, tables]) => {
         const clock = await tables[0].catalog.verify(database, schemasOf(tables))
-        if (clock !== undefined) for (const { insertTimes } of tables) insertTimes.advance(clock)
+        // The rows of a failed segment are rolled back, so they use up no times.
+        if (clock !== undefined && batch.failure === null) for (const { insertTimes } of tables) insertTimes.advance(clock)
       }),
     )
   }

@@ -1,7 +1,8 @@
 /**
  * Makes the default times of a table's new rows rise in the order of the writes (`databases/sql/time-defaults.ts`).
  *
- * Within a segment, each row's offset is one step above the previous row's. The segment's last statement reads the
+ * All defaults of a row get the same time. Within a segment, each row's offset is one *step* above the previous row's:
+ * that of the coarsest column, or a microsecond once the lead is nearly used up. The segment's last statement reads the
  * database's clock, which limits the times that the segment has used. That limit is the floor of the next segment. So
  * times keep rising if a column with milliseconds has run ahead of the clock, and return to the clock afterwards.
  *
@@ -12,8 +13,9 @@
 import type { Row } from '../../databases/contract.ts'
 import { hasGuardedTimes, leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 
+/** The rest of the lead is kept for steps of a microsecond. */
+const coarseLeadUsMax = leadUsMax - 10_000
 /** The lag for each later command of the batch. It is at least one step. */
 const commandLagUs = 10
 /**
@@ -23,31 +25,29 @@ const commandLagUs = 10
 const refusalsMax = 3
 const refusalWindowMs = 10_000
 
-interface Times {
-  floorUs: number
-  /** The offset of the next row. */
-  offsetUs: number
-  /** Null if the times may run ahead of the clock. */
-  lagUs: number | null
-}
-
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
   /** True while a command runs again after a refusal. */
   isRerun = false
-  /** By the step of the columns. Columns of one precision share their times, as they share the database's clock. */
-  readonly #times = new Map<number, Times>()
+  #floorUs = 0
+  /** When the database's clock will have reached the floor, on the clock of `performance.now()`. */
+  #floorReachedAt = 0
+  /** The offset of the next row. */
+  #offsetUs = 0
+  #stepUs = 1
+  /** Null if the times may run ahead of the clock. */
+  #lagUs: number | null = null
   #laterCommands = 0
   #wasRefused = false
   /** The times of the latest refusals that a plain default has repaired. */
   #refusedAt: readonly number[] = Array(refusalsMax).fill(Number.NEGATIVE_INFINITY)
 
-  /** Starts a segment of a table with a guarded default. `commandCount` includes the rest of the batch. */
+  /** Starts a segment. `commandCount` includes the rest of the batch. */
   begin(commandCount: number): void {
     this.#laterCommands = commandCount - 1
     this.isRerun = false
     // An offset remains only from a segment that has failed.
-    for (const times of this.#times.values()) times.offsetUs = 0
+    this.#offsetUs = 0
   }
 
   /** Adds the time defaults that the rows leave out, and passes the rows and the names of the added columns to `send`. */
@@ -73,35 +73,36 @@ export class InsertTimes {
 
   /** Ends a segment. `clock` was read after all rows so far were written. */
   advance({ currentUs, defaultUs }: Clock): void {
-    for (const [stepUs, times] of this.#times) {
-      if (times.offsetUs === 0) continue
-      const [startUs, endUs] = times.lagUs === null ? [currentUs, currentUs + leadUsMax] : [defaultUs - times.lagUs, defaultUs]
-      times.floorUs = Math.min(Math.max(times.floorUs, startUs) + times.offsetUs, endUs + stepUs)
-      times.offsetUs = 0
-    }
+    if (this.#offsetUs === 0) return
+    const [startUs, endUs] = this.#lagUs === null ? [currentUs, currentUs + leadUsMax] : [defaultUs - this.#lagUs, defaultUs]
+    this.#floorUs = Math.min(Math.max(this.#floorUs, startUs) + this.#offsetUs, endUs + this.#stepUs)
+    this.#floorReachedAt = performance.now() + (this.#floorUs - currentUs) / 1_000
+    this.#offsetUs = 0
   }
 
-  #fill(omitted: readonly TimeDefault[], rows: readonly Row[], staysBehind: boolean): Row[] {
-    const copies = rows.map((row): Record<string, unknown> => Object.assign({}, row))
-    for (const [stepUs, defaults] of groupBy(omitted, (each) => each.stepUs)) {
-      const times = this.#times.get(stepUs) ?? { floorUs: 0, offsetUs: 0, lagUs: null }
-      this.#times.set(stepUs, times)
-      const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
-      if (times.offsetUs === 0) times.lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
-      const lagUs = times.lagUs ?? 0
-      for (const row of copies) {
-        // max(clock - lag, floor) + offset equals max(clock, floor + lag) + offset - lag.
-        for (const each of defaults) row[each.column] = new RisingTime(each, times.floorUs + lagUs, times.offsetUs - lagUs, staysBehind)
-        times.offsetUs += stepUs
-      }
-    }
-    return copies as Row[]
+  #fill(defaults: readonly TimeDefault[], rows: readonly Row[], staysBehind: boolean): readonly Row[] {
+    if (defaults.length === 0) return rows
+    const steps = defaults.map((each) => each.stepUs)
+    // Behind the clock, a busy table has no room for coarse steps.
+    const stepUs = staysBehind && steps.includes(1) ? 1 : Math.max(...steps)
+    const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
+    if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
+    this.#stepUs = stepUs
+    const lagUs = this.#lagUs ?? 0
+    const roomUs = staysBehind ? leadUsMax : coarseLeadUsMax - Math.max(0, this.#floorReachedAt - performance.now()) * 1_000
+    return rows.map((row) => {
+      const copy: Record<string, unknown> = Object.assign({}, row)
+      // max(clock - lag, floor) + offset equals max(clock, floor + lag) + offset - lag.
+      for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floorUs + lagUs, this.#offsetUs - lagUs, staysBehind)
+      this.#offsetUs += this.#offsetUs < roomUs ? stepUs : 1
+      return copy as Row
+    })
   }
 
   #recordSuccess(isPlain: boolean): void {
     if (isPlain && this.#wasRefused) {
       // The plain row has the clock's time, and later rows must not come before it.
-      for (const times of this.#times.values()) times.offsetUs += times.lagUs ?? 0
+      this.#offsetUs += this.#lagUs ?? 0
       this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
     }
     this.#wasRefused = false

@@ -11,7 +11,7 @@ export function timeDefaultsOf(name: string, type: string, defaultSql: string | 
   // The server does not print strings faithfully, and a default may refer to other columns.
   if (/['"`]/.test(expression) || /^(date|datetime|timestamp)$/.test(type)) return []
   const sql = expression.replace(clock, `cast(${clockPlaceholder} as datetime($1))`)
-  return timeDefaultOf(name, sql, digitsIn(`${type} ${sql}`))
+  return timeDefaultOf(name, sql, digitsIn(type, sql))
 }
 
 export function risingTimeSql(time: RisingTime): string {

@@ -23,9 +23,7 @@ export function timeDefaultsOf(
   return columns.flatMap(({ name, type, defaultSql, mayReplaceDefault, isDefaultGuarded }) => {
     if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
     const sql = withPlaceholders(defaultSql)
-    const isInMilliseconds = (type === 'bigint' && /\b1000\b/.test(sql)) || /date_trunc\('m(illi|s)/i.test(sql)
-    const digits = isInMilliseconds ? 3 : digitsIn(`${type} ${sql}`)
-    const defaults = guardedByChecks(timeDefaultOf(name, sql, digits, isDefaultGuarded), checks)
+    const defaults = guardedByChecks(timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded), checks)
     // `clock_timestamp()` rises by itself, and is closer to the clock than a time behind `now()`.
     return defaults.filter(({ isGuarded }) => !isGuarded || !defaultSql.includes('clock_timestamp()'))
   })

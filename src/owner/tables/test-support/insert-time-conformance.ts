@@ -18,6 +18,8 @@ const spellings: Record<Engine, readonly string[]> = {
     "timestamptz default now() + interval '1 day'",
     'bigint default extract(epoch from now()) * 1000',
     "timestamptz default date_trunc('milliseconds', now())",
+    'numeric(13, 3) default extract(epoch from now())',
+    "text default to_char(now(), 'YYYY-MM-DD HH24:MI:SS.MS')",
   ],
   mariadb: [
     'datetime(3) not null default current_timestamp(3)',
@@ -25,6 +27,7 @@ const spellings: Record<Engine, readonly string[]> = {
     'datetime(6) default now(6)',
     'datetime(6) default (utc_timestamp(6))',
     'datetime(6) default (now(6) + interval 1 day)',
+    'bigint default (unix_timestamp(now(6)) * 1000)',
   ],
   sqlite: [
     "text not null default (strftime('%Y-%m-%d %H:%M:%f', 'now'))",
@@ -45,6 +48,13 @@ const leadSql: Record<Engine, string> = {
   postgres: "extract(epoch from max(t0) - (now() at time zone 'utc')) * 1000",
   mariadb: 'timestampdiff(microsecond, utc_timestamp(6), max(t0)) / 1000',
   sqlite: "(unixepoch(max(t0), 'subsec') - unixepoch('subsec')) * 1000",
+}
+
+/** The milliseconds between `t0` and a column with another step. */
+const driftSql: Record<Engine, string> = {
+  postgres: 'extract(epoch from t0 - t7) * 1000',
+  mariadb: 'timestampdiff(microsecond, t0, t2) / 1000',
+  sqlite: "unixepoch(t0, 'subsec') * 1000 - t9",
 }
 
 /** The clock with milliseconds, as a trigger would read it. */
@@ -93,6 +103,8 @@ export function insertTimesOn(engine: Engine): void {
         ),
       )
       expect(await shop[form](...steps)).toEqual(steps.map(() => null))
+      // With steps of 2 ms, the three batches together would use up the lead.
+      await sleep(10)
     }
     const rises = times.map((time) => `count(case when later.${time} > post.${time} then 1 end) as ${time}`)
     const [counts = {}] = await shop.runExternal(`select ${rises} from post join post later on later.id = post.id + 1`)
@@ -108,6 +120,19 @@ export function insertTimesOn(engine: Engine): void {
     await shop.batch(upsert, upsert)
     expect(await read()).toEqual(before)
     expect(await shop.runExternal("select id from post where t0 = '2001-02-03 04:05:06'")).toEqual([{ id: 2 }])
+  })
+
+  it("gives a row's defaults the same time, whatever their precision", async () => {
+    const shop = await start()
+    await shop.batch(...insertsOf(1, 40))
+    expect(await shop.runExternal(`select id from post where abs(${driftSql[engine]}) > 1.5`)).toEqual([])
+  })
+
+  it('gives no time to the rows of a failed attempt', async () => {
+    const { handle, runExternal } = await openDatabase(engine, `create table post (id integer primary key, at ${spellings[engine][0]})`)
+    const shop = await startSteps({ post: table(handle, 'post') })
+    const outcomes = await shop.batch(...insertsOf(1, 50), ...insertsOf(1, 1), ...insertsOf(51, 5))
+    expect([outcomes.filter((outcome) => outcome !== null).length, await runExternal(tiesSql('at'))]).toEqual([1, []])
   })
 
   async function startChecked(check: string) {
