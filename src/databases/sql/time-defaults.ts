@@ -71,12 +71,17 @@ export function guardedByChecks(defaults: readonly TimeDefault[], checks: readon
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
 /**
- * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Another type than a time,
- * or a truncation, may keep any precision, so milliseconds are assumed at most.
+ * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Another type than a time
+ * counts as milliseconds, unless its SQL speaks of microseconds.
  */
 export function digitsIn(type: string, sql: string): number {
-  const stated = [...`${type} ${sql}`.matchAll(/time(?:stamp)?(?:tz)?\((\d)\)/gi)].map(([, digits]) => Number(digits))
-  return Math.min(/^(date)?time/i.test(type) && !/date_(trunc|bin)/i.test(sql) ? 6 : 3, ...stated)
+  const stated = [...`${type} ${sql}`.matchAll(/(?<![a-z])(?:date|local)?time(?:stamp)?(?:tz)?\((\d)\)/gi)].map(([, digits]) =>
+    Number(digits),
+  )
+  const hasMicroseconds = /^(date)?time/i.test(type)
+    ? !/date_trunc\('m(illi|s)/i.test(sql)
+    : /\b(1000000|1e6|microseconds?|us)\b/i.test(sql) && !/\b1000\b/.test(sql)
+  return Math.min(hasMicroseconds ? 6 : 3, ...stated)
 }
 
 /** Returns the end of a select list that reads the clock, if one of the tables needs it. `clockIn` reads the result. */

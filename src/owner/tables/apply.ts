@@ -44,8 +44,9 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     violations.mayHaveRefused(command.entry, 'id')
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
+  let layout: BoundTables | undefined
   try {
-    const layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
+    layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
@@ -54,6 +55,7 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     else await applyTogether(attempt, commands, layout, attempt.mayDefer && !contention.isActive)
   } catch (error) {
     schemas.clear()
+    for (const times of layout?.insertTimes ?? []) times.undo()
     throw error
   }
 }
@@ -96,7 +98,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
     },
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
-  if (batch.failure === null) await layout.verify(batch)
+  if (batch.failure === null) await layout.verify()
 }
 
 /**
@@ -119,6 +121,7 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
     const violation = violationOf(batch.failure)
     if (violation === null) throw error
     await batch.rollbackToSavepoint()
+    for (const times of layout.insertTimes) times.undo()
     for (const command of commands) discardResult(attempt, command)
     ;[results.failed.length, results.keyBlocked.length, attempt.remainingSegments.length] = [failed, behind, left]
     waitingKeys.clear()
@@ -169,12 +172,12 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   const decidedAt = performance.now()
   results.times.decideMs += decidedAt - startedAt
   if (mayDefer && batch.pipelineCalls !== undefined && attempt.remainingSegments.length === 0 && attempt.deferred === null) {
-    batch.pipelineCalls(() => Promise.all([segment.flush(), layout.verify(batch)]), true).catch(() => schemas.clear())
+    batch.pipelineCalls(() => Promise.all([segment.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
   // `verify` checks the table definitions, and fails if a table was altered. That is not a failure of a handler, so its error is
   // rethrown unchanged.
-  const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify(batch)])])
+  const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify()])])
   // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
   const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason

@@ -135,7 +135,7 @@ export class BoundTables {
    * Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the last statement
    * of the segment (the group of commands that share these tables).
    */
-  verify(batch: Batch): Promise<unknown> {
+  verify(): Promise<unknown> {
     const byDatabase = [...groupBy(this.#tables, ({ database }) => database)]
     // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
     const schemasOf = (tables: readonly BoundTable[]): TableSchema[] =>
@@ -143,8 +143,7 @@ export class BoundTables {
     return Promise.all(
       byDatabase.map(async ([database, tables]) => {
         const clock = await tables[0].catalog.verify(database, schemasOf(tables))
-        // The rows of a failed segment are rolled back, so they use up no times.
-        if (clock !== undefined && batch.failure === null) for (const { insertTimes } of tables) insertTimes.advance(clock)
+        if (clock !== undefined) for (const { insertTimes } of tables) insertTimes.advance(clock)
       }),
     )
   }

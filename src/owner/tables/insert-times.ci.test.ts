@@ -30,6 +30,17 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       ])
     })
 
+    it('gives distinct times to checked columns of two precisions, and to a domain with microseconds', async () => {
+      const { handle } = await openDatabase(
+        engine,
+        `create domain instant as timestamptz; create table log (id integer, at instant unique default now());
+          create table post (id integer, coarse timestamptz(3) unique default now(), fine timestamptz unique default now() check (fine > '2000-01-01'))`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post'), log: table(handle, 'log') })
+      expect(await shop.batch(...insertsOf(1, 20))).toEqual(Array(20).fill(null))
+      expect(await shop.batch(({ log }) => void Array.from({ length: 300 }, (_, id) => log.insert({ id })))).toEqual([null])
+    })
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

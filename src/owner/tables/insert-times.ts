@@ -2,7 +2,7 @@
  * Makes the default times of a table's new rows rise in the order of the writes (`databases/sql/time-defaults.ts`).
  *
  * All defaults of a row get the same time. Within a segment, each row's offset is one *step* above the previous row's:
- * that of the coarsest column, or a microsecond once the lead is nearly used up. The segment's last statement reads the
+ * that of the coarsest column, or a microsecond once room runs short. The segment's last statement reads the
  * database's clock, which limits the times that the segment has used. That limit is the floor of the next segment. So
  * times keep rising if a column with milliseconds has run ahead of the clock, and return to the clock afterwards.
  *
@@ -25,13 +25,20 @@ const commandLagUs = 10
 const refusalsMax = 3
 const refusalWindowMs = 10_000
 
+interface Floor {
+  readonly us: number
+  /** When the database's clock reaches the floor, on the clock of `performance.now()`. */
+  readonly reachedAt: number
+}
+
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
   /** True while a command runs again after a refusal. */
   isRerun = false
-  #floorUs = 0
-  /** When the database's clock will have reached the floor, on the clock of `performance.now()`. */
-  #floorReachedAt = 0
+  #floor: Floor = { us: 0, reachedAt: Number.NEGATIVE_INFINITY }
+  #floorAtBegin = this.#floor
+  /** How far the clock was past the floor at least, when the segment began. Negative if the floor was ahead. */
+  #pastFloorUs = Number.POSITIVE_INFINITY
   /** The offset of the next row. */
   #offsetUs = 0
   #stepUs = 1
@@ -46,6 +53,8 @@ export class InsertTimes {
   begin(commandCount: number): void {
     this.#laterCommands = commandCount - 1
     this.isRerun = false
+    this.#pastFloorUs = (performance.now() - this.#floor.reachedAt) * 1_000
+    this.#floorAtBegin = this.#floor
     // An offset remains only from a segment that has failed.
     this.#offsetUs = 0
   }
@@ -75,26 +84,34 @@ export class InsertTimes {
   advance({ currentUs, defaultUs }: Clock): void {
     if (this.#offsetUs === 0) return
     const [startUs, endUs] = this.#lagUs === null ? [currentUs, currentUs + leadUsMax] : [defaultUs - this.#lagUs, defaultUs]
-    this.#floorUs = Math.min(Math.max(this.#floorUs, startUs) + this.#offsetUs, endUs + this.#stepUs)
-    this.#floorReachedAt = performance.now() + (this.#floorUs - currentUs) / 1_000
+    const us = Math.min(Math.max(this.#floor.us, startUs) + this.#offsetUs, endUs + this.#stepUs)
+    this.#floor = { us, reachedAt: performance.now() + (us - currentUs) / 1_000 }
+    this.#offsetUs = 0
+  }
+
+  /** Frees the times of a segment that is rolled back. */
+  undo(): void {
+    this.#floor = this.#floorAtBegin
     this.#offsetUs = 0
   }
 
   #fill(defaults: readonly TimeDefault[], rows: readonly Row[], staysBehind: boolean): readonly Row[] {
     if (defaults.length === 0) return rows
     const steps = defaults.map((each) => each.stepUs)
-    // Behind the clock, a busy table has no room for coarse steps.
-    const stepUs = staysBehind && steps.includes(1) ? 1 : Math.max(...steps)
-    const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
-    if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
+    const stepUs = Math.max(...steps)
+    const laterUs = (step: number): number => (rows.length - 1) * step + this.#laterCommands * Math.max(step, commandLagUs)
+    const keptUs = Math.min(...steps) < stepUs ? laterUs(1) : 0
+    if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(laterUs(stepUs) + keptUs, leadUsMax) : null
     this.#stepUs = stepUs
     const lagUs = this.#lagUs ?? 0
-    const roomUs = staysBehind ? leadUsMax : coarseLeadUsMax - Math.max(0, this.#floorReachedAt - performance.now()) * 1_000
+    // Coarse steps must leave room for the steps of a finer column.
+    const roomBehindUs = keptUs === 0 ? leadUsMax : Math.min(lagUs, this.#pastFloorUs) - keptUs
+    const roomUs = staysBehind ? roomBehindUs : coarseLeadUsMax + Math.min(0, this.#pastFloorUs)
     return rows.map((row) => {
       const copy: Record<string, unknown> = Object.assign({}, row)
       // max(clock - lag, floor) + offset equals max(clock, floor + lag) + offset - lag.
-      for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floorUs + lagUs, this.#offsetUs - lagUs, staysBehind)
-      this.#offsetUs += this.#offsetUs < roomUs ? stepUs : 1
+      for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floor.us + lagUs, this.#offsetUs - lagUs, staysBehind)
+      this.#offsetUs += this.#offsetUs + stepUs <= roomUs ? stepUs : 1
       return copy as Row
     })
   }

@@ -59,6 +59,7 @@ const describeQuery = (
   'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull or typtype = 'd',
       'defaultSql', case attidentity when 'a' then '${alwaysIdentity}' when 'd' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
       'isComputed', exists (select from pg_attribute a where a.attrelid = any(oids) and a.attname = c.attname and a.attgenerated <> ''),
+      'baseType', case typtype when 'd' then format_type(typbasetype, typtypmod) end,
       'mayReplaceDefault', has_column_privilege(attrelid, attnum, 'insert') and not (atthasdef and ${sharesDefaultWithKey}),
       'isDefaultGuarded', typtype = 'd'
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),
@@ -121,6 +122,8 @@ interface TableDescription {
     readonly isNotNull: boolean
     readonly defaultSql: string | null
     readonly isComputed: boolean
+    /** Set for a domain. */
+    readonly baseType?: string | null
     readonly mayReplaceDefault: boolean
     /** True if a domain or a policy may refuse another value than the default. */
     readonly isDefaultGuarded: boolean

@@ -14,13 +14,15 @@ export function timeDefaultsOf(
   columns: readonly {
     readonly name: string
     readonly type: string
+    readonly baseType?: string | null
     readonly defaultSql: string | null
     readonly mayReplaceDefault: boolean
     readonly isDefaultGuarded: boolean
   }[],
   checks: readonly string[],
 ): TimeDefault[] {
-  return columns.flatMap(({ name, type, defaultSql, mayReplaceDefault, isDefaultGuarded }) => {
+  return columns.flatMap(({ name, defaultSql, mayReplaceDefault, isDefaultGuarded, ...column }) => {
+    const type = column.baseType ?? column.type
     if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
     const sql = withPlaceholders(defaultSql)
     const defaults = guardedByChecks(timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded), checks)

@@ -128,12 +128,16 @@ export function insertTimesOn(engine: Engine): void {
     expect(await shop.runExternal(`select id from post where abs(${driftSql[engine]}) > 1.5`)).toEqual([])
   })
 
-  it('gives no time to the rows of a failed attempt', async () => {
-    const { handle, runExternal } = await openDatabase(engine, `create table post (id integer primary key, at ${spellings[engine][0]})`)
-    const shop = await startSteps({ post: table(handle, 'post') })
-    const outcomes = await shop.batch(...insertsOf(1, 50), ...insertsOf(1, 1), ...insertsOf(51, 5))
-    expect([outcomes.filter((outcome) => outcome !== null).length, await runExternal(tiesSql('at'))]).toEqual([1, []])
-  })
+  it.each(['', ...(engine === 'mariadb' ? [] : ['deferrable initially deferred'])])(
+    "frees the times of a failed attempt: '%s'",
+    async (mode) => {
+      const columns = `id integer primary key, parent integer, at ${spellings[engine][0]}, foreign key (parent) references post (id) ${mode}`
+      const { handle, runExternal } = await openDatabase(engine, `create table post (${columns})`)
+      const shop = await startSteps({ post: table(handle, 'post') })
+      const outcomes = await shop.batch(...insertsOf(1, 50), ({ post }) => post.insert({ id: 0, parent: 99 }), ...insertsOf(51, 5))
+      expect([outcomes.filter((outcome) => outcome !== null).length, await runExternal(tiesSql('at'))]).toEqual([1, []])
+    },
+  )
 
   async function startChecked(check: string) {
     const [time] = spellings[engine]
