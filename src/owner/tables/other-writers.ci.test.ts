@@ -340,9 +340,10 @@ it.skipIf(noMariadb !== null)(
   async () => {
     const { handle, runExternal } = await openDatabase('mariadb', 'create table line (id integer auto_increment primary key, n integer)')
     const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
+    let runs = 0
     const create: Step = async ({ line }, { databases: { database } }) => {
       const id = await line.nextId()
-      if (id === 1) await runExternal('insert into line (n) values (100)')
+      if (++runs === 1) await runExternal('insert into line (n) values (100)')
       await database.sql`insert ignore into line (id) values (${id})`
       line.update(id, { n: 1 })
     }
