@@ -71,16 +71,16 @@ export function guardedByChecks(defaults: readonly TimeDefault[], checks: readon
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
 /**
- * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Another type than a time
- * counts as milliseconds, unless its SQL speaks of microseconds.
+ * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. A number or a text
+ * counts as milliseconds, unless its SQL speaks of microseconds, and so does a truncated time.
  */
 export function digitsIn(type: string, sql: string): number {
   const stated = [...`${type} ${sql}`.matchAll(/(?<![a-z])(?:date|local)?time(?:stamp)?(?:tz)?\((\d)\)/gi)].map(([, digits]) =>
     Number(digits),
   )
-  const hasMicroseconds = /^(date)?time/i.test(type)
-    ? !/date_trunc\('m(illi|s)/i.test(sql)
-    : /\b(1000000|1e6|microseconds?|us)\b/i.test(sql) && !/\b1000\b/.test(sql)
+  const hasMicroseconds = /^(bigint|int(eger)?\b|numeric|decimal|double|real|float|text|character|(var)?char\b)/i.test(type)
+    ? /\b(1000000|1e6|microseconds?|us)\b/i.test(sql) && !/\b1000\b/.test(sql)
+    : !/date_trunc\('(?!micro)/i.test(sql)
   return Math.min(hasMicroseconds ? 6 : 3, ...stated)
 }
 

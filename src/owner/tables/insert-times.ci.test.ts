@@ -30,15 +30,19 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       ])
     })
 
-    it('gives distinct times to checked columns of two precisions, and to a domain with microseconds', async () => {
-      const { handle } = await openDatabase(
+    it('keeps the microseconds of a domain and of a range, also next to a coarser default', async () => {
+      const { handle, runExternal } = await openDatabase(
         engine,
-        `create domain instant as timestamptz; create table log (id integer, at instant unique default now());
-          create table post (id integer, coarse timestamptz(3) unique default now(), fine timestamptz unique default now() check (fine > '2000-01-01'))`,
+        `create domain instant as timestamptz; create domain moment as instant;
+          create table log (id integer, at moment unique default now(), coarse timestamptz(3) default now());
+          create table post (id integer, valid tstzrange unique default tstzrange(now(), null))`,
       )
       const shop = await startSteps({ post: table(handle, 'post'), log: table(handle, 'log') })
-      expect(await shop.batch(...insertsOf(1, 20))).toEqual(Array(20).fill(null))
-      expect(await shop.batch(({ log }) => void Array.from({ length: 300 }, (_, id) => log.insert({ id })))).toEqual([null])
+      const many: Step = ({ log, post }) => {
+        for (let id = 0; id < 300; id++) for (const each of [log, post]) each.insert({ id })
+      }
+      expect(await shop.batch(many)).toEqual([null])
+      expect(await runExternal('select id from post where not valid @> clock_timestamp()')).toEqual([])
     })
 
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {

@@ -1,10 +1,10 @@
 /**
  * Makes the default times of a table's new rows rise in the order of the writes (`databases/sql/time-defaults.ts`).
  *
- * All defaults of a row get the same time. Within a segment, each row's offset is one *step* above the previous row's:
- * that of the coarsest column, or a microsecond once room runs short. The segment's last statement reads the
- * database's clock, which limits the times that the segment has used. That limit is the floor of the next segment. So
- * times keep rising if a column with milliseconds has run ahead of the clock, and return to the clock afterwards.
+ * All defaults of a row get the same time. Within a segment, each row's offset is one *step* of the finest column above
+ * the previous row's. The segment's last statement reads the database's clock, which limits the times that the segment
+ * has used. That limit is the floor of the next segment. So times keep rising if a column with milliseconds has run
+ * ahead of the clock, and return to the clock afterwards.
  *
  * The times of a table with a guarded default must not pass the clock. They start behind it, by a *lag* that leaves
  * room for the rest of the batch. If the database refuses such a time, the command runs again with *plain* defaults,
@@ -14,8 +14,6 @@ import type { Row } from '../../databases/contract.ts'
 import { hasGuardedTimes, leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
 
-/** The rest of the lead is kept for steps of a microsecond. */
-const coarseLeadUsMax = leadUsMax - 10_000
 /** The lag for each later command of the batch. It is at least one step. */
 const commandLagUs = 10
 /**
@@ -25,20 +23,12 @@ const commandLagUs = 10
 const refusalsMax = 3
 const refusalWindowMs = 10_000
 
-interface Floor {
-  readonly us: number
-  /** When the database's clock reaches the floor, on the clock of `performance.now()`. */
-  readonly reachedAt: number
-}
-
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
   /** True while a command runs again after a refusal. */
   isRerun = false
-  #floor: Floor = { us: 0, reachedAt: Number.NEGATIVE_INFINITY }
-  #floorAtBegin = this.#floor
-  /** How far the clock was past the floor at least, when the segment began. Negative if the floor was ahead. */
-  #pastFloorUs = Number.POSITIVE_INFINITY
+  #floorUs = 0
+  #floorAtBeginUs = 0
   /** The offset of the next row. */
   #offsetUs = 0
   #stepUs = 1
@@ -53,8 +43,7 @@ export class InsertTimes {
   begin(commandCount: number): void {
     this.#laterCommands = commandCount - 1
     this.isRerun = false
-    this.#pastFloorUs = (performance.now() - this.#floor.reachedAt) * 1_000
-    this.#floorAtBegin = this.#floor
+    this.#floorAtBeginUs = this.#floorUs
     // An offset remains only from a segment that has failed.
     this.#offsetUs = 0
   }
@@ -84,34 +73,28 @@ export class InsertTimes {
   advance({ currentUs, defaultUs }: Clock): void {
     if (this.#offsetUs === 0) return
     const [startUs, endUs] = this.#lagUs === null ? [currentUs, currentUs + leadUsMax] : [defaultUs - this.#lagUs, defaultUs]
-    const us = Math.min(Math.max(this.#floor.us, startUs) + this.#offsetUs, endUs + this.#stepUs)
-    this.#floor = { us, reachedAt: performance.now() + (us - currentUs) / 1_000 }
+    this.#floorUs = Math.min(Math.max(this.#floorUs, startUs) + this.#offsetUs, endUs + this.#stepUs)
     this.#offsetUs = 0
   }
 
   /** Frees the times of a segment that is rolled back. */
   undo(): void {
-    this.#floor = this.#floorAtBegin
+    this.#floorUs = this.#floorAtBeginUs
     this.#offsetUs = 0
   }
 
   #fill(defaults: readonly TimeDefault[], rows: readonly Row[], staysBehind: boolean): readonly Row[] {
     if (defaults.length === 0) return rows
-    const steps = defaults.map((each) => each.stepUs)
-    const stepUs = Math.max(...steps)
-    const laterUs = (step: number): number => (rows.length - 1) * step + this.#laterCommands * Math.max(step, commandLagUs)
-    const keptUs = Math.min(...steps) < stepUs ? laterUs(1) : 0
-    if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(laterUs(stepUs) + keptUs, leadUsMax) : null
+    const stepUs = Math.min(...defaults.map((each) => each.stepUs))
+    const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
+    if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
     this.#stepUs = stepUs
     const lagUs = this.#lagUs ?? 0
-    // Coarse steps must leave room for the steps of a finer column.
-    const roomBehindUs = keptUs === 0 ? leadUsMax : Math.min(lagUs, this.#pastFloorUs) - keptUs
-    const roomUs = staysBehind ? roomBehindUs : coarseLeadUsMax + Math.min(0, this.#pastFloorUs)
     return rows.map((row) => {
       const copy: Record<string, unknown> = Object.assign({}, row)
       // max(clock - lag, floor) + offset equals max(clock, floor + lag) + offset - lag.
-      for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floor.us + lagUs, this.#offsetUs - lagUs, staysBehind)
-      this.#offsetUs += this.#offsetUs + stepUs <= roomUs ? stepUs : 1
+      for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floorUs + lagUs, this.#offsetUs - lagUs, staysBehind)
+      this.#offsetUs += stepUs
       return copy as Row
     })
   }

@@ -41,6 +41,11 @@ const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conk
   where k.contype = 'f' and (a.attrelid, a.attnum, b.attrelid, b.attnum) = (k.conrelid, pair.child, k.confrelid, pair.parent) and a.atthasdef
     and (k.conrelid = any(oids) and a.attname = c.attname or k.confrelid = any(oids) and b.attname = c.attname))`
 
+/** The type on which the domain of the column `c` is based, through any other domains. */
+const baseTypeOfDomain = `(with recursive base (id, modifier, depth) as (select c.atttypid, -1, 0
+  union all select y.typbasetype, y.typtypmod, depth + 1 from base join pg_type y on y.oid = id and y.typtype = 'd')
+  select format_type(id, modifier) from base order by depth desc limit 1)`
+
 /** The bits of `pg_trigger.tgtype` that identify a statement-level UPDATE trigger. */
 const updateTrigger = 16
 const rowOrUpdateTrigger = 17
@@ -59,7 +64,7 @@ const describeQuery = (
   'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull or typtype = 'd',
       'defaultSql', case attidentity when 'a' then '${alwaysIdentity}' when 'd' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
       'isComputed', exists (select from pg_attribute a where a.attrelid = any(oids) and a.attname = c.attname and a.attgenerated <> ''),
-      'baseType', case typtype when 'd' then format_type(typbasetype, typtypmod) end,
+      'baseType', case typtype when 'd' then ${baseTypeOfDomain} end,
       'mayReplaceDefault', has_column_privilege(attrelid, attnum, 'insert') and not (atthasdef and ${sharesDefaultWithKey}),
       'isDefaultGuarded', typtype = 'd'
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),

@@ -74,9 +74,8 @@ export const tiesSql = (column: string): string =>
   `select post.id from post join post later on later.id = post.id + 1 where later.${column} <= post.${column}`
 
 export function insertTimesOn(engine: Engine): void {
-  const times = spellings[engine].map((_, index) => `t${index}`)
-  async function start() {
-    const columns = spellings[engine].map((definition, index) => `t${index} ${definition}`)
+  async function start(definitions = spellings[engine]) {
+    const columns = definitions.map((definition, index) => `t${index} ${definition}`)
     const { handle, runExternal } = await openDatabase(
       engine,
       `create table post (id integer primary key, n integer default 0, ${columns})`,
@@ -85,8 +84,10 @@ export function insertTimesOn(engine: Engine): void {
     return { runExternal, ...(await startSteps({ post: posts.key('id'), appended: posts })) }
   }
 
-  it('gives rising default times to the rows of inserts and upserts, within a batch and across batches', async () => {
-    const shop = await start()
+  const times = spellings[engine].map((_, index) => `t${index}`)
+
+  it.each(spellings[engine])('gives rising times to inserts and upserts, within a batch and across batches: %s', async (definition) => {
+    const shop = await start([definition])
     const writes: ((tables: Parameters<Step>[0], id: number) => void)[] = [
       ({ post }, id) => post.insert({ id }),
       ({ post }, id) => post.upsert({ id, n: 1 }, { add: ['n'] }),
@@ -103,12 +104,10 @@ export function insertTimesOn(engine: Engine): void {
         ),
       )
       expect(await shop[form](...steps)).toEqual(steps.map(() => null))
-      // With steps of 2 ms, the three batches together would use up the lead.
+      // With steps of 2 ms, the three batches together would nearly use up the lead.
       await sleep(10)
     }
-    const rises = times.map((time) => `count(case when later.${time} > post.${time} then 1 end) as ${time}`)
-    const [counts = {}] = await shop.runExternal(`select ${rises} from post join post later on later.id = post.id + 1`)
-    expect(times.map((time) => Number(counts[time]))).toEqual(times.map(() => count - 1))
+    expect(await shop.runExternal(tiesSql('t0'))).toEqual([])
   })
 
   it('keeps a time that the handler gives, and the time of a row that an upsert updates', async () => {
@@ -181,7 +180,7 @@ export function insertTimesOn(engine: Engine): void {
   })
 
   it('never lets the default times fall, or run more than 100 ms ahead of the clock', async () => {
-    const shop = await start()
+    const shop = await start(spellings[engine].slice(0, 1))
     for (const from of [0, 500]) {
       await shop.batch(({ post }) => {
         for (let id = from; id < from + 500; id++) post.insert({ id })
