@@ -56,11 +56,10 @@ const otherClock = /\b(?:(?:current_|local|utc_|cur)(?:date|time(?:stamp)?)\b|(?
  * The list is empty if `sql` has no `clockPlaceholder` or also reads the clock in another way, or if the column is too
  * coarse to tell a batch's rows apart.
  */
-export function timeDefaultOf(column: string, sql: string, digits: number, isGuarded = false): TimeDefault[] {
+export function timeDefaultOf(column: string, sql: string, digits: number | null, isGuarded = false): TimeDefault[] {
   const parts = sql.split(clockPlaceholder)
-  return parts.length > 1 && digits >= 3 && !otherClock.test(sql.replace(/'[^']*'/g, ''))
-    ? [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }]
-    : []
+  if (parts.length === 1 || (digits ?? 6) < 3 || otherClock.test(sql.replace(/'[^']*'/g, ''))) return []
+  return [{ column, parts, stepUs: digits === null ? null : 10 ** (6 - digits), isGuarded }]
 }
 
 export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
@@ -71,17 +70,17 @@ export function guardedByChecks(defaults: readonly TimeDefault[], checks: readon
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
 /**
- * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. A number or a text
- * counts as milliseconds, unless its SQL speaks of microseconds, and so does a truncated time.
+ * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Returns null if the type
+ * and the SQL do not show what the column keeps.
  */
-export function digitsIn(type: string, sql: string): number {
+export function digitsIn(type: string, sql: string): number | null {
   const stated = [...`${type} ${sql}`.matchAll(/(?<![a-z])(?:date|local)?time(?:stamp)?(?:tz)?\((\d)\)/gi)].map(([, digits]) =>
     Number(digits),
   )
-  const hasMicroseconds = /^(bigint|int(eger)?\b|numeric|decimal|double|real|float|text|character|(var)?char\b)/i.test(type)
-    ? /\b(1000000|1e6|microseconds?|us)\b/i.test(sql) && !/\b1000\b/.test(sql)
-    : !/date_trunc\('(?!micro)/i.test(sql)
-  return Math.min(hasMicroseconds ? 6 : 3, ...stated)
+  const isTime = /^(datetime|timestamp|ts(tz)?(multi)?range)/i.test(type)
+  const isInMilliseconds = isTime ? /date_trunc\('m(illi|s)/i.test(sql) : /^bigint/i.test(type) && sql.match(/\b1000\b/g)?.length === 1
+  if (isInMilliseconds) return Math.min(3, ...stated)
+  return isTime && !/\b(date(_trunc|_bin)?|to_\w+|\w*unix\w*)\b/i.test(sql) ? Math.min(6, ...stated) : null
 }
 
 /** Returns the end of a select list that reads the clock, if one of the tables needs it. `clockIn` reads the result. */

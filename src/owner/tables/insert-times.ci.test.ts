@@ -45,6 +45,17 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal('select id from post where not valid @> clock_timestamp()')).toEqual([])
     })
 
+    it('lets no default of unknown precision set the step, and keeps its own readings of the clock distinct', async () => {
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        `create table post (id integer, at timestamptz(3) default now(), year smallint default extract(year from now()),
+          due timestamptz default now()::date + 30, nanos bigint unique default extract(epoch from clock_timestamp()) * 1e9)`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post') })
+      expect(await shop.batch(...insertsOf(1, 300))).toEqual(Array(300).fill(null))
+      expect(await runExternal(`${tiesSql('at')} and post.id < 90`)).toEqual([])
+    })
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

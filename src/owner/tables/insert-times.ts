@@ -23,6 +23,12 @@ const commandLagUs = 10
 const refusalsMax = 3
 const refusalWindowMs = 10_000
 
+/** Returns the step of the finest column whose precision is known. Among columns with milliseconds, the largest step serves all. */
+function stepOf(defaults: readonly TimeDefault[]): number {
+  const steps = defaults.flatMap(({ stepUs }) => stepUs ?? [])
+  return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(1, ...steps)
+}
+
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
   /** True while a command runs again after a refusal. */
@@ -85,7 +91,7 @@ export class InsertTimes {
 
   #fill(defaults: readonly TimeDefault[], rows: readonly Row[], staysBehind: boolean): readonly Row[] {
     if (defaults.length === 0) return rows
-    const stepUs = Math.min(...defaults.map((each) => each.stepUs))
+    const stepUs = stepOf(defaults)
     const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
     if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
     this.#stepUs = stepUs

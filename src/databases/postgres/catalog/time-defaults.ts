@@ -26,8 +26,8 @@ export function timeDefaultsOf(
     if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
     const sql = withPlaceholders(defaultSql)
     const defaults = guardedByChecks(timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded), checks)
-    // `clock_timestamp()` rises by itself, and is closer to the clock than a time behind `now()`.
-    return defaults.filter(({ isGuarded }) => !isGuarded || !defaultSql.includes('clock_timestamp()'))
+    // `clock_timestamp()` rises by itself, is closer to the clock than a time behind `now()`, and may be finer than the row's time.
+    return defaults.filter(({ isGuarded, stepUs }) => (!isGuarded && stepUs !== null) || !defaultSql.includes('clock_timestamp()'))
   })
 }
 

@@ -18,7 +18,7 @@ export function timeDefaultsOf(name: string, defaultSql: string | null): TimeDef
   )
   const defaults = timeDefaultOf(name, `${sql}\n`, 3)
   // A Julian day is inexact, so a cast of its multiple may give the previous millisecond.
-  return /julianday|%J/i.test(sql) && sql.includes('*') ? defaults.map((each) => ({ ...each, stepUs: 2 * each.stepUs })) : defaults
+  return /julianday|%J/i.test(sql) && sql.includes('*') ? defaults.map((each) => ({ ...each, stepUs: 2_000 })) : defaults
 }
 
 export const clockSql = "cast(round(unixepoch('subsec') * 1000) as integer) * 1000"

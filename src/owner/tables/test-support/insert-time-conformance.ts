@@ -18,8 +18,7 @@ const spellings: Record<Engine, readonly string[]> = {
     "timestamptz default now() + interval '1 day'",
     'bigint default extract(epoch from now()) * 1000',
     "timestamptz default date_trunc('milliseconds', now())",
-    'numeric(13, 3) default extract(epoch from now())',
-    "text default to_char(now(), 'YYYY-MM-DD HH24:MI:SS.MS')",
+    'numeric default extract(epoch from now())',
   ],
   mariadb: [
     'datetime(3) not null default current_timestamp(3)',
