@@ -42,6 +42,20 @@ it('continues after the times of the previous segment, and returns to the clock 
   expect(segment(200, 1)).toEqual([200])
 })
 
+it('takes a whole step before a row that leaves out only the coarser column', async () => {
+  const timeDefaults = [
+    { column: 'coarse', stepUs: 1_000 },
+    { column: 'fine', stepUs: 1 },
+  ]
+  const times = new InsertTimes()
+  const offsets: number[] = []
+  for (const row of [{}, { fine: null }, {}])
+    await times.write({ timeDefaults } as unknown as TableSchema, [row], async ([sent]) =>
+      offsets.push((sent as { coarse: RisingTime } & Row).coarse.offsetUs),
+    )
+  expect(offsets).toEqual([0, 1_000, 2_000])
+})
+
 it('sends a statement for each row once three commands have needed the plain default', async () => {
   const schema = { timeDefaults: [{ column: 'at', parts: [], stepUs: 1, isGuarded: true }] } as unknown as TableSchema
   const times = new InsertTimes()

@@ -37,7 +37,8 @@ export class InsertTimes {
   #floorAtBeginUs = 0
   /** The offset of the next row. */
   #offsetUs = 0
-  #stepUs = 1
+  /** The step after the previous row. */
+  #stepUs = Number.POSITIVE_INFINITY
   /** Null if the times may run ahead of the clock. */
   #lagUs: number | null = null
   #laterCommands = 0
@@ -92,8 +93,11 @@ export class InsertTimes {
   #fill(defaults: readonly TimeDefault[], rows: readonly Row[], staysBehind: boolean): readonly Row[] {
     if (defaults.length === 0) return rows
     const stepUs = stepOf(defaults)
-    const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
+    // The previous row may have left out a finer column.
+    const extraUs = Math.max(0, stepUs - this.#stepUs)
+    const neededUs = extraUs + (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
     if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
+    this.#offsetUs += extraUs
     this.#stepUs = stepUs
     const lagUs = this.#lagUs ?? 0
     return rows.map((row) => {

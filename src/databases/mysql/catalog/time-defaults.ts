@@ -11,7 +11,9 @@ export function timeDefaultsOf(name: string, type: string, defaultSql: string | 
   // The server does not print strings faithfully, and a default may refer to other columns.
   if (/['"`]/.test(expression) || /^(date|datetime|timestamp)$/.test(type)) return []
   const sql = expression.replace(clock, `cast(${clockPlaceholder} as datetime($1))`)
-  return timeDefaultOf(name, sql, digitsIn(type, sql))
+  const digits = digitsIn(type, sql)
+  // `sysdate()` rises by itself, and may be finer than the row's time.
+  return digits === null && /\bsysdate\b/i.test(expression) ? [] : timeDefaultOf(name, sql, digits)
 }
 
 export function risingTimeSql(time: RisingTime): string {
