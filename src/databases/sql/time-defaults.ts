@@ -69,6 +69,9 @@ export function guardedByChecks(defaults: readonly TimeDefault[], checks: readon
 
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
+/** Matches a factor of a million or more, or two factors of 1000 in one product. */
+const finerThanMilliseconds = /\b(1000(000)+|1e\d|1000\b[^+-]*\b1000)\b/i
+
 /**
  * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Returns null if the type
  * and the SQL do not show what the column keeps.
@@ -78,7 +81,9 @@ export function digitsIn(type: string, sql: string): number | null {
     Number(digits),
   )
   const isTime = /^(datetime|timestamp|ts(tz)?(multi)?range)/i.test(type)
-  const isInMilliseconds = isTime ? /date_trunc\('m(illi|s)/i.test(sql) : /^bigint/i.test(type) && sql.match(/\b1000\b/g)?.length === 1
+  const isInMilliseconds = isTime
+    ? /date_trunc\('m(illi|s)/i.test(sql)
+    : /^bigint/i.test(type) && /\b1000\b/.test(sql) && !finerThanMilliseconds.test(sql)
   if (isInMilliseconds) return Math.min(3, ...stated)
   return isTime && !/\b(date(_trunc|_bin)?|to_\w+|\w*unix\w*)\b/i.test(sql) ? Math.min(6, ...stated) : null
 }

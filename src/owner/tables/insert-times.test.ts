@@ -42,18 +42,16 @@ it('continues after the times of the previous segment, and returns to the clock 
   expect(segment(200, 1)).toEqual([200])
 })
 
-it('takes a whole step before a row that leaves out only the coarser column', async () => {
+it("takes the table's step, whichever defaults a row leaves out", async () => {
   const timeDefaults = [
     { column: 'coarse', stepUs: 1_000 },
     { column: 'fine', stepUs: 1 },
   ]
   const times = new InsertTimes()
-  const offsets: number[] = []
+  const sent: Row[] = []
   for (const row of [{}, { fine: null }, {}])
-    await times.write({ timeDefaults } as unknown as TableSchema, [row], async ([sent]) =>
-      offsets.push((sent as { coarse: RisingTime } & Row).coarse.offsetUs),
-    )
-  expect(offsets).toEqual([0, 1_000, 2_000])
+    await times.write({ timeDefaults } as unknown as TableSchema, [row], async (rows) => sent.push(...rows))
+  expect(sent.map(({ coarse }) => (coarse as unknown as RisingTime).offsetUs)).toEqual([0, 1, 2])
 })
 
 it('sends a statement for each row once three commands have needed the plain default', async () => {

@@ -1,10 +1,10 @@
 /**
  * Makes the default times of a table's new rows rise in the order of the writes (`databases/sql/time-defaults.ts`).
  *
- * All defaults of a row get the same time. Within a segment, each row's offset is one *step* of the finest column above
- * the previous row's. The segment's last statement reads the database's clock, which limits the times that the segment
- * has used. That limit is the floor of the next segment. So times keep rising if a column with milliseconds has run
- * ahead of the clock, and return to the clock afterwards.
+ * All defaults of a row get the same time. Within a segment, each row's offset is one *step* of the table's finest column
+ * above the previous row's. The segment's last statement reads the database's clock, which limits the times that the
+ * segment has used. That limit is the floor of the next segment. So times keep rising if a column with milliseconds has
+ * run ahead of the clock, and return to the clock afterwards.
  *
  * The times of a table with a guarded default must not pass the clock. They start behind it, by a *lag* that leaves
  * room for the rest of the batch. If the database refuses such a time, the command runs again with *plain* defaults,
@@ -24,8 +24,8 @@ const refusalsMax = 3
 const refusalWindowMs = 10_000
 
 /** Returns the step of the finest column whose precision is known. Among columns with milliseconds, the largest step serves all. */
-function stepOf(defaults: readonly TimeDefault[]): number {
-  const steps = defaults.flatMap(({ stepUs }) => stepUs ?? [])
+function stepOf({ timeDefaults = [] }: TableSchema): number {
+  const steps = timeDefaults.flatMap(({ stepUs }) => stepUs ?? [])
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(1, ...steps)
 }
 
@@ -37,8 +37,7 @@ export class InsertTimes {
   #floorAtBeginUs = 0
   /** The offset of the next row. */
   #offsetUs = 0
-  /** The step after the previous row. */
-  #stepUs = Number.POSITIVE_INFINITY
+  #stepUs = 1
   /** Null if the times may run ahead of the clock. */
   #lagUs: number | null = null
   #laterCommands = 0
@@ -63,7 +62,7 @@ export class InsertTimes {
     const isPlain = isGuarded && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)
     const defaults = isPlain ? omitted.filter((each) => !each.isGuarded) : omitted
     const filled = defaults.map(({ column }) => column)
-    const copies = this.#fill(defaults, rows, hasGuardedTimes(schema))
+    const copies = this.#fill(schema, defaults, rows)
     const sent =
       isPlain && schema.hasTransactionClock !== true && rows.length > 1
         ? Promise.all(copies.map((row) => send([row], filled)))
@@ -90,14 +89,11 @@ export class InsertTimes {
     this.#offsetUs = 0
   }
 
-  #fill(defaults: readonly TimeDefault[], rows: readonly Row[], staysBehind: boolean): readonly Row[] {
+  #fill(schema: TableSchema, defaults: readonly TimeDefault[], rows: readonly Row[]): readonly Row[] {
     if (defaults.length === 0) return rows
-    const stepUs = stepOf(defaults)
-    // The previous row may have left out a finer column.
-    const extraUs = Math.max(0, stepUs - this.#stepUs)
-    const neededUs = extraUs + (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
+    const [stepUs, staysBehind] = [stepOf(schema), hasGuardedTimes(schema)]
+    const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
     if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
-    this.#offsetUs += extraUs
     this.#stepUs = stepUs
     const lagUs = this.#lagUs ?? 0
     return rows.map((row) => {

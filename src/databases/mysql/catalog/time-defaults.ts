@@ -18,7 +18,9 @@ export function timeDefaultsOf(name: string, type: string, defaultSql: string | 
 
 export function risingTimeSql(time: RisingTime): string {
   // `now(3)` cuts off the remaining digits, where MySQL's cast would round them up.
-  const limit = time.staysBehind ? `now(${6 - Math.log10(time.default.stepUs ?? 1)})` : `now(6) + interval ${leadUsMax} microsecond`
+  const { parts, stepUs } = time.default
+  const digits = stepUs === null ? (/datetime\((\d)\)/.exec(parts.join())?.[1] ?? 6) : 6 - Math.log10(stepUs)
+  const limit = time.staysBehind ? `now(${digits})` : `now(6) + interval ${leadUsMax} microsecond`
   return time.sqlAt(`least(greatest(now(6), timestamp'${time.floorText}') + interval ${time.offsetUs} microsecond, ${limit})`)
 }
 
