@@ -8,7 +8,7 @@
  * The clock is the database's, at the start of the statement. `owner/tables/insert-times.ts` chooses the floor and the
  * offset. Times are in microseconds since 1970.
  *
- * A default is *guarded* if a check, a policy or a domain mentions its column. A check such as `updated_at >= created_at`
+ * A default is *guarded* if a check, a range, a policy or a domain mentions its column. A check such as `updated_at >= created_at`
  * would refuse a later update if `created_at` were ahead of the clock. So the times of such a table have no lead, and
  * their clock is the one that `now()` reads.
  */
@@ -63,14 +63,16 @@ export function timeDefaultOf(column: string, sql: string, digits: number | null
 }
 
 export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
-  const isChecked = mentionedIn(checks.filter((sql) => /\bcheck\s*\(/i.test(sql)))
+  const isChecked = mentionedIn(checks.filter((sql) => /\b(check\s*|ts(tz)?range)\(/i.test(sql)))
   return defaults.map((each) => (isChecked(each.column) ? { ...each, isGuarded: true } : each))
 }
 
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
 /** Matches a factor of a million or more, or two factors of 1000 in one product. */
-const finerThanMilliseconds = /\b(1000(000)+|1e\d|1000\b[^+-]*\b1000)\b/i
+const finerThanMilliseconds = /\*[\s(']*(1000(000)+|1e\d|1000\b[^+-]*\*[\s(]*1000)\b/i
+/** The calls that keep every digit of a time. */
+const exactCalls = /\b((cast|datetime|timestamp(tz)?|timezone|ts(tz)?(multi)?range|make_interval|addtime)\(|date_trunc\('micro)/gi
 
 /**
  * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Returns null if the type
@@ -85,7 +87,7 @@ export function digitsIn(type: string, sql: string): number | null {
     ? /date_trunc\('m(illi|s)/i.test(sql)
     : /^bigint/i.test(type) && /\b1000\b/.test(sql) && !finerThanMilliseconds.test(sql)
   if (isInMilliseconds) return Math.min(3, ...stated)
-  return isTime && !/\b(date(_trunc|_bin)?|to_\w+|\w*unix\w*)\b/i.test(sql) ? Math.min(6, ...stated) : null
+  return isTime && !/\w\(|\bdate\b/i.test(sql.replace(exactCalls, '')) ? Math.min(6, ...stated) : null
 }
 
 /** Returns the end of a select list that reads the clock, if one of the tables needs it. `clockIn` reads the result. */

@@ -49,11 +49,27 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       const { handle, runExternal } = await openDatabase(
         engine,
         `create table post (id integer, at timestamptz(3) default now(), year smallint default extract(year from now()),
+          ends timestamptz default make_date(extract(year from now())::int, 12, 31),
           due timestamptz default now()::date + 30, nanos bigint unique default extract(epoch from clock_timestamp()) * 1e9)`,
       )
       const shop = await startSteps({ post: table(handle, 'post') })
       expect(await shop.batch(...insertsOf(1, 300))).toEqual(Array(300).fill(null))
       expect(await runExternal(`${tiesSql('at')} and post.id < 90`)).toEqual([])
+    })
+
+    it('keeps the start of a computed range behind the clock', async () => {
+      const { handle } = await openDatabase(
+        engine,
+        `create table post (id integer, since timestamptz default date_trunc('milliseconds', now()), until timestamptz,
+          valid tstzrange generated always as (tstzrange(since, until)) stored)`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post') })
+      let runs = 0
+      const ends: Step = async (_, { databases }) => {
+        runs += 1
+        await databases.database.sql`update post set until = clock_timestamp()`
+      }
+      expect([await shop.batch(...insertsOf(1, 100)), await shop.alone(ends), runs]).toEqual([Array(100).fill(null), [null], 1])
     })
 
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {

@@ -16,7 +16,7 @@ const spellings: Record<Engine, readonly string[]> = {
     'timestamp default localtimestamp',
     "timestamp default (now() at time zone 'utc')",
     "timestamptz default now() + interval '1 day'",
-    'bigint default extract(epoch from now()) * 1000 + 60 * 1000',
+    'bigint default (extract(epoch from now()) - 1000000000) * 1000 + 60 * 1000',
     "timestamptz default date_trunc('milliseconds', now())",
     'numeric default extract(epoch from now())',
   ],
