@@ -156,8 +156,9 @@ export class MissingRows {
     const missingAt = known.missingAt.get(name)
     const mayBeCreatedAt = Math.max(this.#sideEffectAt, id === null ? known.createdAt : known.createdUncomparedAt)
     if (missingAt !== undefined && missingAt >= mayBeCreatedAt) {
-      if (method === 'upsert') return asInsert(write)
-      if ((known.locksAtMiss.get(name) ?? this.lockCount) === this.lockCount) return null
+      // An upsert may round a key that only the database can compare, and so meet a row that the read has missed.
+      if (method === 'upsert' && id !== null) return asInsert(write)
+      if (method !== 'upsert' && (known.locksAtMiss.get(name) ?? this.lockCount) === this.lockCount) return null
     }
     if (table.isSerializable || (method !== 'upsert' && known.reserved?.has(name) === true)) return write
     // A shape of its own gives a trial a statement of its own, so that a refusal identifies it.

@@ -361,8 +361,9 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     )
     const shop = await startSteps({ slot: table<{ at: Date }>(handle, 'slot').key('at') })
     const at = new Date('2030-01-01T00:00:00.1Z')
-    const step: Step = async ({ slot }) => (await slot.get(at)) ?? slot.upsert({ at, n: 1 })
-    expect([await shop.alone(step), await runExternal('select n from slot')]).toEqual([[null], [{ n: 1 }]])
+    const step: Step = async ({ slot }) => (await slot.get(at)) ?? slot.upsert({ at, n: 1 }, { add: ['n'] })
+    expect([await shop.batch(step, step), await shop.alone(step)].flat()).toEqual([null, null, null])
+    expect(await runExternal('select n from slot')).toEqual([{ n: 3 }])
   })
 
   it('locks the row of an upsert that changes no column, even if another program is just inserting that row', async () => {
