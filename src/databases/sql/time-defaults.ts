@@ -8,9 +8,12 @@
  * The clock is the database's, at the start of the statement. `owner/tables/insert-times.ts` chooses the floor and the
  * offset. Times are in microseconds since 1970.
  *
- * A default is *guarded* if a check, a range, a policy or a domain mentions its column. A check such as `updated_at >= created_at`
+ * A default is *guarded* if a check, a policy or a domain mentions its column. A check such as `updated_at >= created_at`
  * would refuse a later update if `created_at` were ahead of the clock. So the times of such a table have no lead, and
  * their clock is the one that `now()` reads.
+ *
+ * The start of a range can move in neither direction: it would pass the range's end, or overlap the previous range. So
+ * the defaults of a range are left to the database.
  */
 import type { Row } from '../contract.ts'
 import type { Clock, TableSchema, TimeDefault } from '../table-contract.ts'
@@ -63,16 +66,24 @@ export function timeDefaultOf(column: string, sql: string, digits: number | null
 }
 
 export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
-  const isChecked = mentionedIn(checks.filter((sql) => /\b(check\s*|ts(tz)?range)\(/i.test(sql)))
+  const isChecked = mentionedIn(checks.filter((sql) => /\bcheck\s*\(/i.test(sql)))
   return defaults.map((each) => (isChecked(each.column) ? { ...each, isGuarded: true } : each))
 }
 
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
-/** Matches a factor of a million or more, or two factors of 1000 in one product. */
-const finerThanMilliseconds = /\*[\s(']*(1000(000)+|1e\d|1000\b[^+-]*\*[\s(]*1000)\b/i
+/** Returns the numbers in the SQL, except for precisions, and for constants that are added or subtracted. */
+function factorsIn(sql: string): number[] {
+  const plain = sql
+    .replace(/'([^']*)'/g, (_, text: string) => (/^[\d.]+$/.test(text) ? text : ''))
+    .replace(/::\w+( precision)?|(?<=[a-z])\(\d\)/gi, '')
+    .replace(/\(([\d.]+)\)/g, '$1')
+    .replace(/[+-] \(*[\d.]+( \* [\d.]+)*(?![\d.]| \*)/g, '')
+  return (plain.match(/\b\d[\d.e]*/g) ?? []).map(Number)
+}
+
 /** The calls that keep every digit of a time. */
-const exactCalls = /\b((cast|datetime|timestamp(tz)?|timezone|ts(tz)?(multi)?range|make_interval|addtime)\(|date_trunc\('micro)/gi
+const exactCalls = /\b((cast|datetime|timestamp(tz)?|timezone|make_interval|addtime)\(|date_trunc\('micro)/gi
 
 /**
  * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Returns null if the type
@@ -82,12 +93,10 @@ export function digitsIn(type: string, sql: string): number | null {
   const stated = [...`${type} ${sql}`.matchAll(/(?<![a-z])(?:date|local)?time(?:stamp)?(?:tz)?\((\d)\)/gi)].map(([, digits]) =>
     Number(digits),
   )
-  const isTime = /^(datetime|timestamp|ts(tz)?(multi)?range)/i.test(type)
-  const isInMilliseconds = isTime
-    ? /date_trunc\('m(illi|s)/i.test(sql)
-    : /^bigint/i.test(type) && /\b1000\b/.test(sql) && !finerThanMilliseconds.test(sql)
-  if (isInMilliseconds) return Math.min(3, ...stated)
-  return isTime && !/\w\(|\bdate\b/i.test(sql.replace(exactCalls, '')) ? Math.min(6, ...stated) : null
+  if (/^bigint/i.test(type)) return factorsIn(sql).join() === '1000' ? Math.min(3, ...stated) : null
+  if (!/^(datetime|timestamp)/i.test(type)) return null
+  const digits = Math.min(/date_trunc\('m(illi|s)/i.test(sql) ? 3 : 6, ...stated)
+  return digits <= 3 || !/\w\(|\bdate\b/i.test(sql.replace(exactCalls, '')) ? digits : null
 }
 
 /** Returns the end of a select list that reads the clock, if one of the tables needs it. `clockIn` reads the result. */

@@ -1,4 +1,5 @@
 /** Tests the default times of new rows on PostgreSQL, MySQL and MariaDB. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -12,6 +13,24 @@ for (const engine of ['postgres', 'mariadb'] as const) {
   const missing = serverMissing(engine)
   describe.skipIf(missing !== null)(`on ${engine}${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
     insertTimesOn(engine)
+
+    it("starts a period neither before its predecessor's end, nor in the future", async () => {
+      const columns = {
+        postgres: `since timestamptz(3) default now(), until timestamptz default '2999-01-01',
+          exclude using gist (int4range(id % 100, id % 100 + 1) with &&, tstzrange(since, until) with &&)`,
+        mariadb: "since datetime(3) default now(3), until datetime(3) default '2999-01-01', period for valid (since, until)",
+      }
+      const { handle, runExternal } = await openDatabase(engine, `create table post (id integer, ${columns[engine]})`)
+      const shop = await startSteps({ post: table(handle, 'post') })
+      for (const firstId of [0, 100]) {
+        expect(await shop.batch(...insertsOf(firstId, 100))).toEqual(Array(100).fill(null))
+        await sleep(2)
+        await runExternal(`update post set until = current_timestamp(3) where id >= ${firstId}`)
+        await sleep(2)
+      }
+      expect(await runExternal('select a.id from post a join post b on b.id = a.id + 100 where b.since < a.until')).toEqual([])
+    })
+
     if (engine !== 'postgres') return
 
     it('accepts all rows of a table with a key on the time, and a check that compares a default with the clock', async () => {
@@ -30,12 +49,12 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       ])
     })
 
-    it('keeps the microseconds of a domain and of a range, also next to a coarser default', async () => {
+    it('keeps the microseconds of a domain next to a coarser default, and the start of a range at the clock', async () => {
       const { handle, runExternal } = await openDatabase(
         engine,
         `create domain instant as timestamptz; create domain moment as instant;
           create table log (id integer, at moment unique default now(), coarse timestamptz(3) default now());
-          create table post (id integer, valid tstzrange unique default tstzrange(now(), null))`,
+          create table post (id integer, valid tstzrange default tstzrange(now()::timestamptz(3) - interval '1 ms', null))`,
       )
       const shop = await startSteps({ post: table(handle, 'post'), log: table(handle, 'log') })
       const many: Step = ({ log, post }) => {
@@ -55,21 +74,6 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       const shop = await startSteps({ post: table(handle, 'post') })
       expect(await shop.batch(...insertsOf(1, 300))).toEqual(Array(300).fill(null))
       expect(await runExternal(`${tiesSql('at')} and post.id < 90`)).toEqual([])
-    })
-
-    it('keeps the start of a computed range behind the clock', async () => {
-      const { handle } = await openDatabase(
-        engine,
-        `create table post (id integer, since timestamptz default date_trunc('milliseconds', now()), until timestamptz,
-          valid tstzrange generated always as (tstzrange(since, until)) stored)`,
-      )
-      const shop = await startSteps({ post: table(handle, 'post') })
-      let runs = 0
-      const ends: Step = async (_, { databases }) => {
-        runs += 1
-        await databases.database.sql`update post set until = clock_timestamp()`
-      }
-      expect([await shop.batch(...insertsOf(1, 100)), await shop.alone(ends), runs]).toEqual([Array(100).fill(null), [null], 1])
     })
 
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {

@@ -12,7 +12,7 @@ import { selectAndCheckMarks } from '../system-tables/id-marks.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
-import { linesOf, namesIn, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
+import { linesOf, namesIn, periodColumnsOf, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
 import { type TableCondition, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, keySignatureOf, quoted } from './table-metadata.ts'
@@ -112,7 +112,9 @@ export const tableCatalog: TableCatalog = {
       sideEffects: sideEffectsOf(table),
       cascades: foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line)) ? 'child' : null,
       timeDefaults: guardedByChecks(
-        columnMetadata.flatMap((each, index) => timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql)),
+        columnMetadata
+          .flatMap((each, index) => timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql))
+          .filter(({ column }) => !periodColumnsOf(definition).includes(column)),
         checks,
       ),
       sequences: null,

@@ -18,6 +18,17 @@ export const overlapKeyPattern = /^ *(?:PRIMARY|UNIQUE) KEY .*` WITHOUT OVERLAPS
 /** Returns the quoted name of the column in which a system-versioned table stores the end of each version, if it declares that column. */
 export const rowEndOf = (definition: string): string | undefined => /^ *PERIOD FOR SYSTEM_TIME \(`.*`, (`.*`)\)/m.exec(definition)?.[1]
 
+const periodPattern = /^ *PERIOD FOR (`.*`) \((`.*`), (`.*`)\)(?=,?$)/m
+
+/** Returns the names of the two columns of the table's application-time period, if it has one. */
+export const periodColumnsOf = (definition: string | null): string[] =>
+  namesIn(
+    periodPattern
+      .exec(definition ?? '')
+      ?.slice(2)
+      .join(),
+  )
+
 /**
  * Splits a definition into lines without comments, and expresses MariaDB's periods as ordinary keys and checks:
  *
@@ -29,7 +40,7 @@ export const rowEndOf = (definition: string): string | undefined => /^ *PERIOD F
 export function linesOf(definition: string | null): string[] {
   const lines = (definition ?? '').split('\n').map((line) => line.trim().replace(/( COMMENT '([^'\\]|''|\\.)*')?,?$/, ''))
   const rowEnd = rowEndOf(definition ?? '')
-  const [periodLine, period, start, end] = /^PERIOD FOR (`.*`) \((`.*`), (`.*`)\)$/m.exec(lines.join('\n')) ?? []
+  const [periodLine, period, start, end] = periodPattern.exec(lines.join('\n')) ?? []
   return lines.flatMap((line) => {
     if (line === periodLine) return [`CONSTRAINT ${period} CHECK (${start} < ${end})`]
     if (!/^(PRIMARY|UNIQUE) KEY/.test(line)) return [line]

@@ -1,5 +1,6 @@
 /** Recognises the defaults that read PostgreSQL's clock, and builds the SQL that replaces them (`sql/time-defaults.ts`). */
 import { guardedTime } from '../../../connections/postgres/errors.ts'
+import { mentionedIn } from '../../sql/table-schema.ts'
 import { clockPlaceholder, digitsIn, guardedByChecks, leadUsMax, type RisingTime, timeDefaultOf } from '../../sql/time-defaults.ts'
 import type { TimeDefault } from '../../table-contract.ts'
 
@@ -21,9 +22,11 @@ export function timeDefaultsOf(
   }[],
   checks: readonly string[],
 ): TimeDefault[] {
+  const isInRange = mentionedIn(checks.filter((sql) => /range\(| USING (sp)?gist /.test(sql)))
   return columns.flatMap(({ name, defaultSql, mayReplaceDefault, isDefaultGuarded, ...column }) => {
     const type = column.baseType ?? column.type
     if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
+    if (isInRange(name) || /range\b/.test(type)) return []
     const sql = withPlaceholders(defaultSql)
     const defaults = guardedByChecks(timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded), checks)
     // `clock_timestamp()` rises by itself, is closer to the clock than a time behind `now()`, and may be finer than the row's time.
