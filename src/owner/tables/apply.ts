@@ -88,7 +88,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   await runInSavepoints(attempt, segment, {
     async run(context) {
       for (const times of layout.insertTimes) times.isRerun = attempt.violations.mayHaveRefused(context, 'time')
-      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
+      return runDirectly(layout.bindingsOf(definitionOf(first)), first, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )
     },

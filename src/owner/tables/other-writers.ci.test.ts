@@ -354,17 +354,22 @@ it.skipIf(noMariadb !== null)(
 const noPostgres = serverMissing('postgres')
 
 describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, { timeout: 60_000 }, () => {
-  it('upserts a row that the handler has not found, because only the upsert rounds the key', async () => {
-    const { handle, runExternal } = await openDatabase(
-      'postgres',
-      "create table slot (at timestamptz(0) primary key, n integer); insert into slot values ('2030-01-01Z', 0)",
-    )
-    const shop = await startSteps({ slot: table<{ at: Date }>(handle, 'slot').key('at') })
-    const at = new Date('2030-01-01T00:00:00.1Z')
-    const step: Step = async ({ slot }) => (await slot.get(at)) ?? slot.upsert({ at, n: 1 }, { add: ['n'] })
-    expect([await shop.batch(step, step), await shop.alone(step)].flat()).toEqual([null, null, null])
-    expect(await runExternal('select n from slot')).toEqual([{ n: 3 }])
-  })
+  it.each(['read committed', 'repeatable read'] as const)(
+    'upserts a key that it rounds, and so has not found, next to %s',
+    async (isolation) => {
+      const other = await openDatabase('postgres', 'create table log (id integer)', 'other')
+      const log = table(postgres('other', { url: String(other.handle.options['url']), isolation }), 'log')
+      const { handle, runExternal } = await openDatabase(
+        'postgres',
+        "create table slot (at timestamptz(0) primary key, n integer); insert into slot values ('2030-01-01Z', 0)",
+      )
+      const shop = await startSteps({ slot: table<{ at: Date }>(handle, 'slot').key('at'), log }, { home: handle })
+      const at = new Date('2030-01-01T00:00:00.1Z')
+      const step: Step = async ({ slot }) => (await slot.get(at)) ?? slot.upsert({ at, n: 1 }, { add: ['n'] })
+      expect([await shop.batch(step, step), await shop.alone(step)].flat()).toEqual([null, null, null])
+      expect(await runExternal('select n from slot')).toEqual([{ n: 3 }])
+    },
+  )
 
   it('locks the row of an upsert that changes no column, even if another program is just inserting that row', async () => {
     const shop = await start('postgres')
