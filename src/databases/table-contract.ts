@@ -77,8 +77,8 @@ export interface TimeDefault {
   readonly column: string
   /** The SQL of the default, split at each reading of the clock. */
   readonly parts: readonly string[]
-  /** The smallest difference between two times that the column is certain to keep, or null if that is unknown. */
-  readonly stepUs: number | null
+  /** The smallest difference between two times that the column is taken to keep. */
+  readonly stepUs: number
   /** True if a check, a policy or a domain may compare the column with the clock. */
   readonly isGuarded: boolean
 }

@@ -59,10 +59,10 @@ const otherClock = /\b(?:(?:current_|local|utc_|cur)(?:date|time(?:stamp)?)\b|(?
  * The list is empty if `sql` has no `clockPlaceholder` or also reads the clock in another way, or if the column is too
  * coarse to tell a batch's rows apart.
  */
-export function timeDefaultOf(column: string, sql: string, digits: number | null, isGuarded = false): TimeDefault[] {
+export function timeDefaultOf(column: string, sql: string, digits: number, isGuarded = false): TimeDefault[] {
   const parts = sql.split(clockPlaceholder)
-  if (parts.length === 1 || (digits ?? 6) < 3 || otherClock.test(sql.replace(/'[^']*'/g, ''))) return []
-  return [{ column, parts, stepUs: digits === null ? null : 10 ** (6 - digits), isGuarded }]
+  if (parts.length === 1 || digits < 3 || otherClock.test(sql.replace(/'[^']*'/g, ''))) return []
+  return [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }]
 }
 
 export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
@@ -72,31 +72,20 @@ export function guardedByChecks(defaults: readonly TimeDefault[], checks: readon
 
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
-/** Returns the numbers in the SQL, except for precisions, and for constants that are added or subtracted. */
-function factorsIn(sql: string): number[] {
-  const plain = sql
-    .replace(/'([^']*)'/g, (_, text: string) => (/^[\d.]+$/.test(text) ? text : ''))
-    .replace(/::\w+( precision)?|(?<=[a-z])\(\d\)/gi, '')
-    .replace(/\(([\d.]+)\)/g, '$1')
-    .replace(/[+-] \(*[\d.]+( \* [\d.]+)*(?![\d.]| \*)/g, '')
-  return (plain.match(/\b\d[\d.e]*/g) ?? []).map(Number)
-}
-
 /** The calls that keep every digit of a time. */
 const exactCalls = /\b((cast|datetime|timestamp(tz)?|timezone|make_interval|addtime)\(|date_trunc\('micro)/gi
 
+/** Returns true for a timestamp column whose default passes the time through no other calls. */
+export const isPlainTimestamp = (type: string, sql: string): boolean =>
+  /^(datetime|timestamp)/i.test(type) && !/\w\(|\bdate\b/i.test(sql.replace(exactCalls, ''))
+
 /**
- * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Returns null if the type
- * and the SQL do not show what the column keeps.
+ * Returns the lowest precision that follows one of the words for a time, as in `timestamp(3)`. Anything but a plain
+ * timestamp counts as milliseconds, because that step also serves a finer column.
  */
-export function digitsIn(type: string, sql: string): number | null {
-  const stated = [...`${type} ${sql}`.matchAll(/(?<![a-z])(?:date|local)?time(?:stamp)?(?:tz)?\((\d)\)/gi)].map(([, digits]) =>
-    Number(digits),
-  )
-  if (/^bigint/i.test(type)) return factorsIn(sql).join() === '1000' ? Math.min(3, ...stated) : null
-  if (!/^(datetime|timestamp)/i.test(type)) return null
-  const digits = Math.min(/date_trunc\('m(illi|s)/i.test(sql) ? 3 : 6, ...stated)
-  return digits <= 3 || !/\w\(|\bdate\b/i.test(sql.replace(exactCalls, '')) ? digits : null
+export function digitsIn(type: string, sql: string): number {
+  const stated = [...`${type} ${sql}`.matchAll(/(?<![a-z])(?:date|local)?time(?:stamp)?(?:tz)?\((\d)\)/gi)]
+  return Math.min(isPlainTimestamp(type, sql) ? 6 : 3, ...stated.map(([, digits]) => Number(digits)))
 }
 
 /** Returns the end of a select list that reads the clock, if one of the tables needs it. `clockIn` reads the result. */

@@ -76,6 +76,23 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal(`${tiesSql('at')} and post.id < 90`)).toEqual([])
     })
 
+    it("leaves the columns of a user's own range type to the database, and no others", async () => {
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        `create type span as range (subtype = timestamptz);
+          create table post (id integer, time timestamptz(3) default now(), since timestamptz default now(), until timestamptz,
+            valid span generated always as (span(since, coalesce(until, 'infinity'))) stored, open span default span(now(), null))`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post') })
+      await shop.batch(({ post }) => {
+        for (let id = 0; id < 90; id++) post.insert({ id })
+      })
+      expect(await runExternal('select count(distinct valid) + count(distinct open) = 2 as is_plain from post')).toEqual([
+        { is_plain: true },
+      ])
+      expect(await runExternal(tiesSql('time'))).toEqual([])
+    })
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

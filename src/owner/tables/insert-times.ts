@@ -23,10 +23,10 @@ const commandLagUs = 10
 const refusalsMax = 3
 const refusalWindowMs = 10_000
 
-/** Returns the step of the finest column whose precision is known. Among columns with milliseconds, the largest step serves all. */
+/** Returns the step of the finest column. Among columns with milliseconds, the largest step serves all. */
 function stepOf({ timeDefaults = [] }: TableSchema): number {
-  const steps = timeDefaults.flatMap(({ stepUs }) => stepUs ?? [])
-  return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(1, ...steps)
+  const steps = timeDefaults.map(({ stepUs }) => stepUs)
+  return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
 }
 
 /** The state of one table, which lasts as long as the owner. */

@@ -1,5 +1,5 @@
 /** Recognises the defaults that read the server's clock, and builds the SQL that replaces them (`sql/time-defaults.ts`). */
-import { clockPlaceholder, digitsIn, leadUsMax, type RisingTime, timeDefaultOf } from '../../sql/time-defaults.ts'
+import { clockPlaceholder, digitsIn, isPlainTimestamp, leadUsMax, type RisingTime, timeDefaultOf } from '../../sql/time-defaults.ts'
 import type { TimeDefault } from '../../table-contract.ts'
 
 /** Matches a reading of the clock with fractional seconds. Headrace's sessions are in UTC, so all of these functions agree. */
@@ -11,15 +11,13 @@ export function timeDefaultsOf(name: string, type: string, defaultSql: string | 
   // The server does not print strings faithfully, and a default may refer to other columns.
   if (/['"`]/.test(expression) || /^(date|datetime|timestamp)$/.test(type)) return []
   const sql = expression.replace(clock, `cast(${clockPlaceholder} as datetime($1))`)
-  const digits = digitsIn(type, sql)
   // `sysdate()` rises by itself, and may be finer than the row's time.
-  return digits === null && /\bsysdate\b/i.test(expression) ? [] : timeDefaultOf(name, sql, digits)
+  return /\bsysdate\b/i.test(expression) && !isPlainTimestamp(type, sql) ? [] : timeDefaultOf(name, sql, digitsIn(type, sql))
 }
 
 export function risingTimeSql(time: RisingTime): string {
   // `now(3)` cuts off the remaining digits, where MySQL's cast would round them up.
-  const { parts, stepUs } = time.default
-  const digits = stepUs === null ? (/datetime\((\d)\)/.exec(parts.join())?.[1] ?? 6) : 6 - Math.log10(stepUs)
+  const digits = 6 - Math.log10(time.default.stepUs)
   const limit = time.staysBehind ? `now(${digits})` : `now(6) + interval ${leadUsMax} microsecond`
   return time.sqlAt(`least(greatest(now(6), timestamp'${time.floorText}') + interval ${time.offsetUs} microsecond, ${limit})`)
 }

@@ -41,6 +41,14 @@ const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conk
   where k.contype = 'f' and (a.attrelid, a.attnum, b.attrelid, b.attnum) = (k.conrelid, pair.child, k.confrelid, pair.parent) and a.atthasdef
     and (k.conrelid = any(oids) and a.attname = c.attname or k.confrelid = any(oids) and b.attname = c.attname))`
 
+/** True if a stored expression builds a range, and either reads the column `c` or is its default. It searches the parsed form, which has no names. */
+const isPartOfRange = `exists (select from pg_range, pg_attribute a, lateral (select typdefaultbin::text, true
+    union all select adbin::text, adnum = a.attnum from pg_attrdef where adrelid = a.attrelid
+    union all select conbin::text, false from pg_constraint where conrelid = a.attrelid
+    union all select indexprs::text, false from pg_index where indrelid = a.attrelid) as e (tree, is_default)
+  where a.attrelid = any(oids) and a.attname = c.attname
+    and tree like '%resulttype ' || rngtypid || ' %' and (is_default or tree like '%:varattno ' || a.attnum || ' %'))`
+
 /** The type on which the domain of the column `c` is based, through any other domains. */
 const baseTypeOfDomain = `(with recursive base (id, modifier, depth) as (select c.atttypid, -1, 0
   union all select y.typbasetype, y.typtypmod, depth + 1 from base join pg_type y on y.oid = id and y.typtype = 'd')
@@ -65,7 +73,8 @@ const describeQuery = (
       'defaultSql', case attidentity when 'a' then '${alwaysIdentity}' when 'd' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
       'isComputed', exists (select from pg_attribute a where a.attrelid = any(oids) and a.attname = c.attname and a.attgenerated <> ''),
       'baseType', case typtype when 'd' then ${baseTypeOfDomain} end,
-      'mayReplaceDefault', has_column_privilege(attrelid, attnum, 'insert') and not (atthasdef and ${sharesDefaultWithKey}),
+      'mayReplaceDefault', has_column_privilege(attrelid, attnum, 'insert') and not (atthasdef and ${sharesDefaultWithKey})
+        and not (coalesce(adbin, typdefaultbin) is not null and ${isPartOfRange}),
       'isDefaultGuarded', typtype = 'd'
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),
       'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),

@@ -1,7 +1,14 @@
 /** Recognises the defaults that read PostgreSQL's clock, and builds the SQL that replaces them (`sql/time-defaults.ts`). */
 import { guardedTime } from '../../../connections/postgres/errors.ts'
-import { mentionedIn } from '../../sql/table-schema.ts'
-import { clockPlaceholder, digitsIn, guardedByChecks, leadUsMax, type RisingTime, timeDefaultOf } from '../../sql/time-defaults.ts'
+import {
+  clockPlaceholder,
+  digitsIn,
+  guardedByChecks,
+  isPlainTimestamp,
+  leadUsMax,
+  type RisingTime,
+  timeDefaultOf,
+} from '../../sql/time-defaults.ts'
 import type { TimeDefault } from '../../table-contract.ts'
 
 /** Matches a reading of the clock, as the server prints it. It also matches quoted text, so that no reading is found inside. */
@@ -22,15 +29,13 @@ export function timeDefaultsOf(
   }[],
   checks: readonly string[],
 ): TimeDefault[] {
-  const isInRange = mentionedIn(checks.filter((sql) => /range\(| USING (sp)?gist /.test(sql)))
   return columns.flatMap(({ name, defaultSql, mayReplaceDefault, isDefaultGuarded, ...column }) => {
     const type = column.baseType ?? column.type
     if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
-    if (isInRange(name) || /range\b/.test(type)) return []
     const sql = withPlaceholders(defaultSql)
     const defaults = guardedByChecks(timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded), checks)
     // `clock_timestamp()` rises by itself, is closer to the clock than a time behind `now()`, and may be finer than the row's time.
-    return defaults.filter(({ isGuarded, stepUs }) => (!isGuarded && stepUs !== null) || !defaultSql.includes('clock_timestamp()'))
+    return defaults.filter(({ isGuarded }) => (!isGuarded && isPlainTimestamp(type, sql)) || !defaultSql.includes('clock_timestamp()'))
   })
 }
 

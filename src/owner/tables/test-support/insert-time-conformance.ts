@@ -16,7 +16,7 @@ const spellings: Record<Engine, readonly string[]> = {
     'timestamp default localtimestamp',
     "timestamp default (now() at time zone 'utc')",
     "timestamptz default now() + interval '1 day'",
-    'bigint default (extract(epoch from now()) - 1000000000) * 1000 + 60 * 1000',
+    'bigint default (extract(epoch from now()) - 1000000000) * 1000 + 30 * 60 * 1000',
     "timestamptz default date_trunc('milliseconds', now())",
     'numeric default extract(epoch from now())',
   ],
@@ -26,7 +26,7 @@ const spellings: Record<Engine, readonly string[]> = {
     'datetime(6) default now(6)',
     'datetime(6) default (utc_timestamp(6))',
     'datetime(6) default (now(6) + interval 1 day)',
-    'bigint default (unix_timestamp(now(6)) * 1000)',
+    'bigint default (round(unix_timestamp(now(6) + interval 7 day) * 1000))',
   ],
   sqlite: [
     "text not null default (strftime('%Y-%m-%d %H:%M:%f', 'now'))",
