@@ -8,9 +8,9 @@
  * The clock is the database's, at the start of the statement. `owner/tables/insert-times.ts` chooses the floor and the
  * offset. Times are in microseconds since 1970.
  *
- * A default is *guarded* if a check, a policy or a domain mentions its column. A check such as `updated_at >= created_at`
- * would refuse a later update if `created_at` were ahead of the clock. So the times of such a table have no lead, and
- * their clock is the one that `now()` reads.
+ * A default is *guarded* if a check, a generated column, a policy or a domain mentions its column. A check such as
+ * `updated_at >= created_at` would refuse a later update if `created_at` were ahead of the clock. So the times of such a
+ * table have no lead, and their clock is the one that `now()` reads.
  *
  * The start of a range can move in neither direction: it would pass the range's end, or overlap the previous range. So
  * the defaults of a range are left to the database.
@@ -65,8 +65,9 @@ export function timeDefaultOf(column: string, sql: string, digits: number, isGua
   return [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }]
 }
 
+/** `checks` has the SQL of checks and generated columns. The definitions of indexes are ignored. */
 export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
-  const isChecked = mentionedIn(checks.filter((sql) => /\bcheck\s*\(/i.test(sql)))
+  const isChecked = mentionedIn(checks.filter((sql) => !/^(CREATE|KEY) /.test(sql)))
   return defaults.map((each) => (isChecked(each.column) ? { ...each, isGuarded: true } : each))
 }
 

@@ -86,7 +86,7 @@ export const tableCatalog: TableCatalog = {
         deferred.length > 0 && sqlOf('trigger').length > 0 ? 'triggers' : deferred.some(({ is_own }) => is_own === 1) ? 'keys' : null,
       timeDefaults: guardedByChecks(
         columnMetadata.flatMap((each) => timeDefaultsOf(each.name, each.defaultSql)),
-        checks,
+        expressionsIn(create),
       ),
       sequences: null,
       rewritesWrites: resolvesConflicts(definitions) || sqlOf('trigger').some((sql) => raiseIgnore.test(sql)),

@@ -58,6 +58,7 @@ const driftSql: Record<Engine, string> = {
 
 /** The clock with milliseconds, as a trigger would read it. */
 const clockSql: Record<Engine, string> = { postgres: 'now()', mariadb: 'now(3)', sqlite: "datetime('subsec')" }
+const nowSql: Record<Engine, string> = { ...clockSql, mariadb: 'utc_timestamp(3)' }
 const nowTextSql: Record<Engine, string> = {
   postgres: "to_char(now(), 'YYYY-MM-DD HH24:MI:SS.MS')",
   mariadb: 'cast(utc_timestamp(3) as char)',
@@ -164,6 +165,19 @@ export function insertTimesOn(engine: Engine): void {
     expect(await shop.alone(...insertsOf(21, 20), closeAll)).toEqual(Array(21).fill(null))
     expect(await shop.runExternal(tiesSql('created'))).toEqual([])
     expect(await shop.runExternal('select id from post where created <> edited')).toEqual([])
+  })
+
+  it('keeps a time behind the clock if a check reaches it through a generated column', async () => {
+    const { handle, runExternal } = await openDatabase(
+      engine,
+      `create table post (id integer, at ${spellings[engine][0]}, closed ${spellings[engine][0]?.split(' ')[0]},
+        is_late boolean generated always as (closed < at) stored, check (not is_late))`,
+    )
+    const shop = await startSteps({ post: table(handle, 'post') })
+    await shop.batch(...insertsOf(1, 100))
+    await sleep(2)
+    await runExternal(`update post set closed = ${nowSql[engine]}`)
+    expect(await runExternal('select id from post where closed >= at')).toHaveLength(100)
   })
 
   it('accepts a row whose check refuses an earlier time than the clock, and refuses an invalid row', async () => {
