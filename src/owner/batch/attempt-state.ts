@@ -148,12 +148,13 @@ export function endScope(
   return batch.endScope?.(isRetry || contention.isActive || commands.some((command) => violations.hasFailed(command)))
 }
 
-export const rerunsOf = ({ reruns }: AttemptState, position: number): Reruns => entryOf(reruns, position, () => new Reruns())
+export const rerunsOf = ({ reruns, violations }: AttemptState, position: number): Reruns =>
+  entryOf(reruns, position, () => new Reruns(violations.refusedTrialsOf(position)))
 
 /** Handles a constraint violation by a command that ran alone. Returns false if the command must be run again immediately. */
 export function handleViolation(attempt: AttemptState, command: Command, violation: Violation): boolean {
   const { position, key } = command.entry
-  const retryDecision = rerunsOf(attempt, position).recordViolation(violation) ? null : attempt.violations.decideRetry(command, violation)
+  const retryDecision = attempt.violations.decideRetry(command, violation)
   if (
     [...attempt.remainingSegments, attempt.deferred?.commands ?? []].some((waiting) =>
       waiting.some(({ entry }) => entry.position < position),

@@ -9,6 +9,7 @@
  *   read and its write, and the handler may then decide differently.
  * - A check may refuse a default time that Headrace has chosen (owner/tables/insert-times.ts). On every database, the
  *   command then runs once more with the plain default.
+ * - A refused trial (owner/tables/missing-rows.ts) is no violation. The command runs again, unbatched.
  * - `load`, `save` and table commands run without a savepoint until a write is refused. After a refusal, commands with
  *   that name are *guarded* for several batches: they run under a savepoint, and a refused group is rerun in smaller
  *   parts within the same transaction (owner/batch/handlers.ts). A command is also guarded after its `load`, `decide`
@@ -17,10 +18,12 @@
 import { type AnyCommand, reject } from '../../app/command.ts'
 import { databasesIn } from '../../app/table.ts'
 import type { Violation } from '../../databases/failure-contract.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { toDeadLetter, type RetryDecision } from './retry-policy.ts'
 import { outcomeOf } from '../outcome.ts'
+import { refusedTrialOf } from '../tables/doubts.ts'
 
 /**
  * The number of batches for which a command keeps running under a savepoint after a failure. This many savepoints cost
@@ -50,6 +53,8 @@ export class ConstraintViolations {
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
+  /** By the position of a command of this batch. */
+  readonly #refusedTrials = new Map<number, Set<string>>()
   /**
    * By the position of a command of this batch: the values that Headrace may have chosen for it, and whether the database
    * may have refused them. These are default times, and ids that a trigger's row takes. The command then runs once more,
@@ -79,10 +84,19 @@ export class ConstraintViolations {
     return this.#chosen[value].get(position) === true
   }
 
+  refusedTrialsOf(position: number): Set<string> {
+    return entryOf(this.#refusedTrials, position, () => new Set())
+  }
+
+  hasRefusedTrial({ position }: { readonly position: number }): boolean {
+    return (this.#refusedTrials.get(position)?.size ?? 0) > 0
+  }
+
   /** Resets the constraint violations that were recorded for the previous batch. Call this once per batch, not once per attempt. */
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
+    if (this.#refusedTrials.size > 0) this.#refusedTrials.clear()
     for (const chosen of Object.values(this.#chosen)) if (chosen.size > 0) chosen.clear()
     if (this.#guarded.size === 0) return
     for (const [name, left] of this.#guarded) {
@@ -116,6 +130,11 @@ export class ConstraintViolations {
   /** Decides the result of a command that violated a constraint while it ran alone. Returns null if the command must run once more. */
   decideRetry(command: Command, violation: Violation): RetryDecision | null {
     const { entry, definition } = command
+    const trial = refusedTrialOf(violation)
+    if (trial !== null) {
+      this.refusedTrialsOf(entry.position).add(trial)
+      return null
+    }
     const code = codeOf(definition, violation.names)
     const value = valueKey(violation)
     const refusals = this.#refusals.get(command) ?? 0

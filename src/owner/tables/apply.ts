@@ -40,6 +40,7 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     !isBatchedWithTables(command) ||
     attempt.runsAlone.has(command.entry.command) ||
     attempt.reruns.get(command.entry.position)?.mustRunAlone === true ||
+    violations.hasRefusedTrial(command.entry) ||
     violations.mayHaveRefused(command.entry, 'time') ||
     violations.mayHaveRefused(command.entry, 'id')
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
@@ -88,7 +89,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   await runInSavepoints(attempt, segment, {
     async run(context) {
       for (const times of layout.insertTimes) times.isRerun = attempt.violations.mayHaveRefused(context, 'time')
-      return runDirectly(layout.bindingsOf(definitionOf(first)), first, rerunsOf(attempt, context.position), (tables) =>
+      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )
     },

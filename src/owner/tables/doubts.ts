@@ -45,8 +45,13 @@ export class Reruns {
   readonly #lockedEarly = new Set<string>()
   /** These sets have the id of a table, followed by the name of a key. */
   readonly #unchecked = new Set<string>()
-  readonly #refusedTrials = new Set<string>()
+  readonly #refusedTrials: ReadonlySet<string>
   #count = 0
+
+  /** `refusedTrials` outlasts the transaction, because a refusal ends a transaction above `read committed`. */
+  constructor(refusedTrials: ReadonlySet<string>) {
+    this.#refusedTrials = refusedTrials
+  }
 
   get mustRunAlone(): boolean {
     return this.#count > 0
@@ -61,18 +66,8 @@ export class Reruns {
   }
 
   readonly isTrial = ({ id }: BoundTable, name: string, wasMissing: boolean): boolean =>
-    this.#count < rerunsMax &&
+    this.#count + this.#refusedTrials.size < rerunsMax &&
     (this.#unchecked.has(id + name) ? !this.#refusedTrials.has(id + name) : wasMissing && this.#refusedTrials.size === 0)
-
-  /** Returns true if the violation has refused a trial, and the command must run again. */
-  recordViolation({ error }: Violation): boolean {
-    const call = failedCalls.get(error)
-    const trial = call?.method === 'insertMany' ? sentTrials.get(call.args[1] as object) : undefined
-    if (trial === undefined) return false
-    this.#refusedTrials.add(trial.table.id + nameOf(trial.table, trial.row))
-    this.#count += 1
-    return true
-  }
 
   /** Throws if the run is invalid. */
   async settle(doubts: readonly Doubt[], context: CheckContext): Promise<void> {
@@ -95,6 +90,13 @@ export class Reruns {
       throw refusal(table, isRowLost ? losesRow : `${mayBeForeign}. Await ${getAgain}`)
     }
   }
+}
+
+/** Returns the table's id and the name of the key, if the violation has refused a trial. */
+export function refusedTrialOf({ error }: Violation): string | null {
+  const call = failedCalls.get(error)
+  const trial = call?.method === 'insertMany' ? sentTrials.get(call.args[1] as object) : undefined
+  return trial === undefined ? null : trial.table.id + nameOf(trial.table, trial.row)
 }
 
 const searchPathsOf = ({ databaseName, schema }: BoundTable, batch: Batch): string[] =>

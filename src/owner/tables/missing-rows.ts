@@ -7,16 +7,13 @@
  * SQL, or with a key that only the database can compare. Or it has got a lock since, under which another transaction may
  * have inserted the row. The row is then *in doubt*:
  *
- * - An upsert is still sent as an insert, which is called a *trial*, until the database has refused one. Above `read
- *   committed`, a refusal ends the whole transaction, so a command with such a database starts without trials.
+ * - An upsert is still sent as an insert, which is called a *trial*, until the database has refused one.
  * - Any other write is sent as it is, and `doubts.ts` checks after the run whose row it has met.
  *
  * A *blind* write changes a stored row that the run has not locked. A *time* is the number of writes that the run had made.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
-import type { Command } from '../command.ts'
-import { readsSnapshot } from '../failures/constraint-violations.ts'
 import { type BoundTable, idOf, nameOf } from './declared-table-registry.ts'
 import { leavesRowUnlocked, shapeOf, type Write } from './row-writes.ts'
 import { LastUse } from './write-buffer.ts'
@@ -81,13 +78,11 @@ export class MissingRows {
   /** The number of reads that have returned locked rows. */
   lockCount = 0
   readonly #tables = new Map<BoundTable, KnownRows>()
-  readonly #command: Command
   readonly #isTrial: IsTrial
   #sideEffectAt: number
 
   /** `hasSql` is true if the handler can also write with SQL. */
-  constructor(command: Command, hasSql: boolean, isTrial: IsTrial = ifMissing) {
-    this.#command = command
+  constructor(hasSql: boolean, isTrial: IsTrial = ifMissing) {
     this.#sideEffectAt = hasSql ? Number.POSITIVE_INFINITY : 0
     this.#isTrial = isTrial
   }
@@ -167,7 +162,7 @@ export class MissingRows {
     }
     if (table.isSerializable || (method !== 'upsert' && known.reserved?.has(name) === true)) return write
     // A shape of its own gives a trial a statement of its own, so that a refusal identifies it.
-    if (method === 'upsert' && this.#isTrial(table, name, missingAt !== undefined && !readsSnapshot(this.#command)))
+    if (method === 'upsert' && this.#isTrial(table, name, missingAt !== undefined))
       return { shape: { ...asInsert(write).shape, isTrial: true }, values, id }
     const blind: BlindWrite = { shape, values, id, time, count: null }
     known.blindWrites.push(blind)

@@ -368,6 +368,13 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       const step: Step = async ({ slot }) => (await slot.get(at)) ?? slot.upsert({ at, n: 1 }, { add: ['n'] })
       expect([await shop.batch(step, step), await shop.alone(step)].flat()).toEqual([null, null, null])
       expect(await runExternal('select n from slot')).toEqual([{ n: 3 }])
+
+      let runs = 0
+      const upsertsNewKey: Step = async ({ slot }) => {
+        const next = new Date(at.getTime() + ++runs * 1_000)
+        return (await slot.get(next)) ?? slot.upsert({ at: next, n: 1 })
+      }
+      expect([await shop.batch(upsertsNewKey), runs]).toEqual([[null], 1])
     },
   )
 

@@ -71,7 +71,7 @@ export class SpeculativeRun extends TableAccess {
    * when this handler ends or starts a read.
    */
   constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
-    super(new MissingRows(command, false))
+    super(new MissingRows(false))
     this.#budget = budget
     this.command = command
     this.entry = command.entry

@@ -4,8 +4,6 @@
  */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row } from '../../databases/contract.ts'
-import { isBatchedWithTables } from '../batch/split-into-segments.ts'
-import type { Command } from '../command.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
@@ -46,17 +44,17 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
 
 /**
  * Calls a handler and sends each of its writes immediately. The batch records a failed write, so the handler never sees
- * that error.
+ * that error. `hasSql` is true if the handler can also write with SQL.
  *
  * Resolves with a function that checks the run, and then returns what the handler has returned, or throws what it threw.
  */
 export async function runDirectly<T>(
   bindings: readonly Binding[],
-  command: Command,
+  hasSql: boolean,
   reruns: Reruns,
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
-  const missingRows = new MissingRows(command, !isBatchedWithTables(command), reruns.isTrial)
+  const missingRows = new MissingRows(hasSql, reruns.isTrial)
   const access = new DirectAccess(missingRows, reruns)
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
