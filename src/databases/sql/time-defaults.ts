@@ -65,10 +65,23 @@ export function timeDefaultOf(column: string, sql: string, digits: number, isGua
   return [{ column, parts, stepUs: 10 ** (6 - digits), isGuarded }]
 }
 
-/** `checks` has the SQL of checks and generated columns. The definitions of indexes are ignored. */
-export function guardedByChecks(defaults: readonly TimeDefault[], checks: readonly string[]): TimeDefault[] {
-  const isChecked = mentionedIn(checks.filter((sql) => !/^(CREATE|KEY) /.test(sql)))
-  return defaults.map((each) => (isChecked(each.column) ? { ...each, isGuarded: true } : each))
+/** Matches a string or a cast to a timestamp. It also matches a quoted name, so that neither is found inside. */
+const nameOrConstant = /("[^"]*"|`[^`]*`)|'[^']*'|::timestamp(\(\d\))? with(out)? time zone/g
+
+/**
+ * `checks` has the SQL of checks and generated columns. The definitions of indexes are ignored. A *running* clock, such
+ * as `clock_timestamp()`, needs no room behind `now()` to rise, so a guarded table leaves it to the database.
+ */
+export function guardedByChecks(
+  defaults: readonly TimeDefault[],
+  checks: readonly string[],
+  hasRunningClock: (column: string) => boolean = () => false,
+): TimeDefault[] {
+  const expressions = checks.filter((sql) => !/^(CREATE|KEY) /.test(sql))
+  // A backslash or a comment may hide the end of a string.
+  const isChecked = mentionedIn(expressions.map((sql) => (/\\'|--|\/\*/.test(sql) ? sql : sql.replace(nameOrConstant, '$1 '))))
+  const all = defaults.map((each) => (isChecked(each.column) ? { ...each, isGuarded: true } : each))
+  return all.some(({ isGuarded }) => isGuarded) ? all.filter(({ column }) => !hasRunningClock(column)) : all
 }
 
 export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true

@@ -130,13 +130,15 @@ export class ConstraintViolations {
   /** Decides the result of a command that violated a constraint while it ran alone. Returns null if the command must run once more. */
   decideRetry(command: Command, violation: Violation): RetryDecision | null {
     const { entry, definition } = command
-    const trial = refusedTrialOf(violation)
+    const { id, time } = this.#chosen
+    const value = valueKey(violation)
+    const mayBeTime = value === null && time.get(entry.position) === false
+    const trial = mayBeTime ? null : refusedTrialOf(violation)
     if (trial !== null) {
       this.refusedTrialsOf(entry.position).add(trial)
       return null
     }
     const code = codeOf(definition, violation.names)
-    const value = valueKey(violation)
     const refusals = this.#refusals.get(command) ?? 0
     const racesMax = value !== null && definition?.options.tables !== undefined ? idRacesMax : 1
     // If a constraint refused the same value earlier in this batch, the value was already in the database when this command did
@@ -146,8 +148,7 @@ export class ConstraintViolations {
     const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
-    const { id, time } = this.#chosen
-    const suspect = [id, ...(value === null ? [time] : [])].find((chosen) => chosen.get(entry.position) === false)
+    const suspect = id.get(entry.position) === false ? id : mayBeTime ? time : undefined
     suspect?.set(entry.position, true)
     if (!isFinal || suspect !== undefined) return null
     if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))

@@ -31,6 +31,21 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal('select a.id from post a join post b on b.id = a.id + 100 where b.since < a.until')).toEqual([])
     })
 
+    it('keeps the microseconds of a number and of a running clock, next to a checked time', async () => {
+      const columns = {
+        postgres: `at timestamptz default now(), us bigint default extract(epoch from now()) * 1000000,
+          logged timestamptz unique default clock_timestamp(), check (at > '2000-01-01')`,
+        mariadb: `at datetime(6) default now(6), us bigint default (unix_timestamp(now(6)) * 1000000),
+          logged datetime(6) default (sysdate(6)), check (at > '2000-01-01')`,
+      }
+      const { handle, runExternal } = await openDatabase(engine, `create table post (id integer, n integer, ${columns[engine]})`)
+      const shop = await startSteps({ post: table(handle, 'post') })
+      const insertsTwo: Step = ({ post }) => void [post.insert({ id: 1 }), post.insert({ id: 2, n: 1 })]
+      expect(await shop.batch(insertsTwo)).toEqual([null])
+      const microseconds = engine === 'postgres' ? 'extract(microseconds from at) % 1000000' : 'microsecond(at)'
+      expect(await runExternal(`select id from post where us % 1000000 <> ${microseconds} or logged <= at`)).toEqual([])
+    })
+
     if (engine !== 'postgres') return
 
     it('accepts all rows of a table with a key on the time, and a check that compares a default with the clock', async () => {
@@ -128,17 +143,23 @@ for (const engine of ['postgres', 'mariadb'] as const) {
 
     it('gives rising times despite a policy or a domain, and keeps a default that allows no other value', async () => {
       const schema = `create domain past as timestamptz check (value <= now());
-        create table post (id integer, seen timestamptz default now(), read past default now(), created timestamptz default now())`
+        create table post (id integer, code char(8) unique, seen timestamptz default now(), read past default now(), created timestamptz default now())`
       const { handle, runExternal } = await openDatabase(engine, schema, 'shop', asOwnRole)
       const role = new URL(String(handle.options['url'])).username
       await runExternal(`alter table post enable row level security, force row level security;
         create policy past on post using (true) with check (seen <= now());
-        revoke insert on post from ${role}; grant insert (id, seen, read) on post to ${role}`)
-      const shop = await startSteps({ post: table(handle, 'post') })
+        revoke insert on post from ${role}; grant insert (id, code, seen, read) on post to ${role}`)
+      const shop = await startSteps({ post: table(handle, 'post'), coded: table<{ code: string }>(handle, 'post').key('code') })
       expect([await shop.batch(...insertsOf(1, 5)), await shop.alone(...insertsOf(6, 5))].flat()).toEqual(Array(10).fill(null))
       expect(await runExternal(`${tiesSql('seen')} or later.read <= post.read`)).toEqual([])
 
       await runExternal('alter policy past on post with check (seen = now())')
+      const upserts = ['a', 'b'].map(
+        (code): Step =>
+          async ({ coded }) =>
+            (await coded.get(code)) ?? coded.upsert({ code, id: 0 }),
+      )
+      expect(await shop.alone(...upserts)).toEqual([null, null])
       for (const id of [11, 14, 17]) expect(await shop.batch(...insertsOf(id, 3))).toEqual([null, null, null])
       let runs = 0
       const counted: Step = ({ post }) => post.insert({ id: 20 + ++runs })

@@ -116,6 +116,7 @@ export const tableCatalog: TableCatalog = {
           .flatMap((each, index) => timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql))
           .filter(({ column }) => !periodColumnsOf(definition).includes(column)),
         checks,
+        (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),
       ),
       sequences: null,
       autoIncrement: columnMetadata.find((_, index) => /auto_increment/i.test(textOf(columns[index]?.['extra'])))?.name,

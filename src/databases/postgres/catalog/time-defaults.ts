@@ -29,14 +29,16 @@ export function timeDefaultsOf(
   }[],
   checks: readonly string[],
 ): TimeDefault[] {
-  return columns.flatMap(({ name, defaultSql, mayReplaceDefault, isDefaultGuarded, ...column }) => {
+  const hasRunningClock = (column: string): boolean =>
+    columns.some(({ name, defaultSql }) => name === column && defaultSql?.includes('clock_timestamp()') === true)
+  const defaults = columns.flatMap(({ name, defaultSql, mayReplaceDefault, isDefaultGuarded, ...column }) => {
     const type = column.baseType ?? column.type
     if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
     const sql = withPlaceholders(defaultSql)
-    const defaults = guardedByChecks(timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded), checks)
-    // `clock_timestamp()` rises by itself, is closer to the clock than a time behind `now()`, and may be finer than the row's time.
-    return defaults.filter(({ isGuarded }) => (!isGuarded && isPlainTimestamp(type, sql)) || !defaultSql.includes('clock_timestamp()'))
+    // `clock_timestamp()` rises by itself, and may be finer than the row's time.
+    return hasRunningClock(name) && !isPlainTimestamp(type, sql) ? [] : timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded)
   })
+  return guardedByChecks(defaults, checks, hasRunningClock)
 }
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */
