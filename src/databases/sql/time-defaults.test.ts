@@ -12,3 +12,10 @@ it.each([
 ])('tells whether %s is guarded by %s', (column, check, isGuarded) => {
   expect(guardedByChecks([{ column, parts: [], stepUs: 1, isGuarded: false }], [check])).toMatchObject([{ isGuarded }])
 })
+
+it('keeps the other times behind the clock if only a running clock is checked', () => {
+  const defaults = ['created', 'logged'].map((column) => ({ column, parts: [], stepUs: 1, isGuarded: false }))
+  expect(guardedByChecks(defaults, ['CHECK (logged < due)'], (column) => column === 'logged')).toMatchObject([
+    { column: 'created', isGuarded: true },
+  ])
+})

@@ -8,12 +8,12 @@
  * The clock is the database's, at the start of the statement. `owner/tables/insert-times.ts` chooses the floor and the
  * offset. Times are in microseconds since 1970.
  *
- * A default is *guarded* if a check, a generated column, a policy or a domain mentions its column. A check such as
- * `updated_at >= created_at` would refuse a later update if `created_at` were ahead of the clock. So the times of such a
- * table have no lead, and their clock is the one that `now()` reads.
+ * A table's defaults are *guarded* if a check, a generated column, a policy or a domain mentions one of their columns. A
+ * check such as `updated_at >= created_at` would refuse a later update if `created_at` were ahead of the clock. So
+ * guarded times have no lead, and their clock is the one that `now()` reads.
  *
  * The start of a range can move in neither direction: it would pass the range's end, or overlap the previous range. So
- * the defaults of a range are left to the database.
+ * if one default is part of a range, all defaults of its table are left to the database, and stay equal.
  */
 import type { Row } from '../contract.ts'
 import type { Clock, TableSchema, TimeDefault } from '../table-contract.ts'
@@ -29,14 +29,11 @@ export class RisingTime {
   readonly default: TimeDefault
   readonly floorUs: number
   readonly offsetUs: number
-  /** True if the time has no lead. */
-  readonly staysBehind: boolean
 
-  constructor(timeDefault: TimeDefault, floorUs: number, offsetUs: number, staysBehind: boolean) {
+  constructor(timeDefault: TimeDefault, floorUs: number, offsetUs: number) {
     this.default = timeDefault
     this.floorUs = floorUs
     this.offsetUs = offsetUs
-    this.staysBehind = staysBehind
   }
 
   /** Returns the SQL of the default, with `timeSql` in place of the clock. */
@@ -76,15 +73,13 @@ export function guardedByChecks(
   defaults: readonly TimeDefault[],
   checks: readonly string[],
   hasRunningClock: (column: string) => boolean = () => false,
-): TimeDefault[] {
+): readonly TimeDefault[] {
   const expressions = checks.filter((sql) => !/^(CREATE|KEY) /.test(sql))
   // A backslash or a comment may hide the end of a string.
   const isChecked = mentionedIn(expressions.map((sql) => (/\\'|--|\/\*/.test(sql) ? sql : sql.replace(nameOrConstant, '$1 '))))
-  const all = defaults.map((each) => (isChecked(each.column) ? { ...each, isGuarded: true } : each))
-  return all.some(({ isGuarded }) => isGuarded) ? all.filter(({ column }) => !hasRunningClock(column)) : all
+  if (!defaults.some(({ column, isGuarded }) => isGuarded || isChecked(column))) return defaults
+  return defaults.flatMap((each) => (hasRunningClock(each.column) ? [] : { ...each, isGuarded: true }))
 }
-
-export const hasGuardedTimes = ({ timeDefaults }: TableSchema): boolean => timeDefaults?.some(({ isGuarded }) => isGuarded) === true
 
 /** The calls that keep every digit of a time. */
 const exactCalls = /\b((cast|datetime|timestamp(tz)?|timezone|make_interval|addtime)\(|date_trunc\('micro)/gi

@@ -4,7 +4,6 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
-import { hasGuardedTimes } from '../../databases/sql/time-defaults.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
 import {
   type ColumnSchema,
@@ -81,7 +80,7 @@ export class BoundTables {
 
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
     this.insertTimes = tables.filter(({ schema: { timeDefaults = [] } }) => timeDefaults.length > 0).map((table) => table.insertTimes)
-    this.hasGuardedTimes = tables.some(({ schema }) => hasGuardedTimes(schema))
+    this.hasGuardedTimes = tables.some(({ schema }) => schema.timeDefaults?.[0]?.isGuarded === true)
     this.triggerMayTakeId =
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)

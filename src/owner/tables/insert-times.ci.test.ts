@@ -16,9 +16,10 @@ for (const engine of ['postgres', 'mariadb'] as const) {
 
     it("starts a period neither before its predecessor's end, nor in the future", async () => {
       const columns = {
-        postgres: `since timestamptz(3) default now(), until timestamptz default '2999-01-01',
+        postgres: `at timestamptz(3) default now(), since timestamptz(3) default now(), until timestamptz default '2999-01-01',
           exclude using gist (int4range(id % 100, id % 100 + 1) with &&, tstzrange(since, until) with &&)`,
-        mariadb: "since datetime(3) default now(3), until datetime(3) default '2999-01-01', period for valid (since, until)",
+        mariadb:
+          "at datetime(3) default now(3), since datetime(3) default now(3), until datetime(3) default '2999-01-01', period for valid (since, until)",
       }
       const { handle, runExternal } = await openDatabase(engine, `create table post (id integer, ${columns[engine]})`)
       const shop = await startSteps({ post: table(handle, 'post') })
@@ -28,7 +29,9 @@ for (const engine of ['postgres', 'mariadb'] as const) {
         await runExternal(`update post set until = current_timestamp(3) where id >= ${firstId}`)
         await sleep(2)
       }
-      expect(await runExternal('select a.id from post a join post b on b.id = a.id + 100 where b.since < a.until')).toEqual([])
+      expect(
+        await runExternal('select a.id from post a join post b on b.id = a.id + 100 where b.since < a.until or a.at <> a.since'),
+      ).toEqual([])
     })
 
     it('keeps the microseconds of a number and of a running clock, next to a checked time', async () => {
@@ -91,21 +94,21 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal(`${tiesSql('at')} and post.id < 90`)).toEqual([])
     })
 
-    it("leaves the columns of a user's own range type to the database, and no others", async () => {
+    it.each([
+      ["valid span generated always as (span(since, coalesce(until, 'infinity'))) stored", 1],
+      ['valid span default span(now(), null)', 1],
+      ["valid span generated always as (span(until, 'infinity')) stored", 90],
+    ])("leaves a table's defaults to the database only if one is part of a range: %s", async (column, count) => {
       const { handle, runExternal } = await openDatabase(
         engine,
         `create type span as range (subtype = timestamptz);
-          create table post (id integer, time timestamptz(3) default now(), since timestamptz default now(), until timestamptz,
-            valid span generated always as (span(since, coalesce(until, 'infinity'))) stored, open span default span(now(), null))`,
+          create table post (id integer, time timestamptz(3) default now(), since timestamptz default now(), until timestamptz, ${column})`,
       )
       const shop = await startSteps({ post: table(handle, 'post') })
       await shop.batch(({ post }) => {
         for (let id = 0; id < 90; id++) post.insert({ id })
       })
-      expect(await runExternal('select count(distinct valid) + count(distinct open) = 2 as is_plain from post')).toEqual([
-        { is_plain: true },
-      ])
-      expect(await runExternal(tiesSql('time'))).toEqual([])
+      expect(await runExternal('select distinct since, valid from post')).toHaveLength(count)
     })
 
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
@@ -143,13 +146,26 @@ for (const engine of ['postgres', 'mariadb'] as const) {
 
     it('gives rising times despite a policy or a domain, and keeps a default that allows no other value', async () => {
       const schema = `create domain past as timestamptz check (value <= now());
-        create table post (id integer, code char(8) unique, seen timestamptz default now(), read past default now(), created timestamptz default now())`
+        create table post (id integer, code char(8) unique, seen timestamptz default now(), read past default now());
+        create table log (id integer, seen timestamptz default now(), created timestamptz default now())`
       const { handle, runExternal } = await openDatabase(engine, schema, 'shop', asOwnRole)
       const role = new URL(String(handle.options['url'])).username
       await runExternal(`alter table post enable row level security, force row level security;
         create policy past on post using (true) with check (seen <= now());
-        revoke insert on post from ${role}; grant insert (id, code, seen, read) on post to ${role}`)
-      const shop = await startSteps({ post: table(handle, 'post'), coded: table<{ code: string }>(handle, 'post').key('code') })
+        revoke insert on log from ${role}; grant insert (id, seen) on log to ${role}`)
+      const shop = await startSteps({
+        post: table(handle, 'post'),
+        coded: table<{ code: string }>(handle, 'post').key('code'),
+        log: table(handle, 'log'),
+      })
+      await shop.batch(
+        ...[1, 2].map(
+          (id): Step =>
+            ({ log }) =>
+              log.insert({ id }),
+        ),
+      )
+      expect(await runExternal('select id from log where seen = created')).toHaveLength(2)
       expect([await shop.batch(...insertsOf(1, 5)), await shop.alone(...insertsOf(6, 5))].flat()).toEqual(Array(10).fill(null))
       expect(await runExternal(`${tiesSql('seen')} or later.read <= post.read`)).toEqual([])
 

@@ -6,12 +6,12 @@
  * segment has used. That limit is the floor of the next segment. So times keep rising if a column with milliseconds has
  * run ahead of the clock, and return to the clock afterwards.
  *
- * The times of a table with a guarded default must not pass the clock. They start behind it, by a *lag* that leaves
+ * Guarded times must not pass the clock. They start behind it, by a *lag* that leaves
  * room for the rest of the batch. If the database refuses such a time, the command runs again with *plain* defaults,
  * which are left to the database.
  */
 import type { Row } from '../../databases/contract.ts'
-import { hasGuardedTimes, leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
+import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
 
 /** The lag for each later command of the batch. It is at least one step. */
@@ -60,7 +60,7 @@ export class InsertTimes {
     if (omitted.length === 0) return send(rows, [])
     const isGuarded = omitted.some((each) => each.isGuarded)
     const isPlain = isGuarded && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)
-    const defaults = isPlain ? omitted.filter((each) => !each.isGuarded) : omitted
+    const defaults = isPlain ? [] : omitted
     const filled = defaults.map(({ column }) => column)
     const copies = this.#fill(schema, defaults, rows)
     const sent =
@@ -91,15 +91,15 @@ export class InsertTimes {
 
   #fill(schema: TableSchema, defaults: readonly TimeDefault[], rows: readonly Row[]): readonly Row[] {
     if (defaults.length === 0) return rows
-    const [stepUs, staysBehind] = [stepOf(schema), hasGuardedTimes(schema)]
+    const stepUs = stepOf(schema)
     const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
-    if (this.#offsetUs === 0) this.#lagUs = staysBehind ? Math.min(neededUs, leadUsMax) : null
+    if (this.#offsetUs === 0) this.#lagUs = defaults[0]?.isGuarded ? Math.min(neededUs, leadUsMax) : null
     this.#stepUs = stepUs
     const lagUs = this.#lagUs ?? 0
     return rows.map((row) => {
       const copy: Record<string, unknown> = Object.assign({}, row)
       // max(clock - lag, floor) + offset equals max(clock, floor + lag) + offset - lag.
-      for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floorUs + lagUs, this.#offsetUs - lagUs, staysBehind)
+      for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floorUs + lagUs, this.#offsetUs - lagUs)
       this.#offsetUs += stepUs
       return copy as Row
     })

@@ -101,6 +101,9 @@ export const tableCatalog: TableCatalog = {
     for (const [column, schema] of schemas) schemas.set(column, { ...schema, isIndexed: indexesEveryUpdate || isIndexed(column) })
     // Remove invisible columns only now, because an index on a generated one also covers its source columns.
     for (const column of columns) if (/invisible/i.test(textOf(column['extra']))) schemas.delete(String(column['name']))
+    const timeDefaults = columnMetadata.flatMap((each, index) =>
+      timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql),
+    )
     return {
       name,
       identity,
@@ -112,9 +115,7 @@ export const tableCatalog: TableCatalog = {
       sideEffects: sideEffectsOf(table),
       cascades: foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line)) ? 'child' : null,
       timeDefaults: guardedByChecks(
-        columnMetadata
-          .flatMap((each, index) => timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql))
-          .filter(({ column }) => !periodColumnsOf(definition).includes(column)),
+        timeDefaults.some(({ column }) => periodColumnsOf(definition).includes(column)) ? [] : timeDefaults,
         checks,
         (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),
       ),

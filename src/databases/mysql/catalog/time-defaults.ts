@@ -18,7 +18,7 @@ export function timeDefaultsOf(name: string, type: string, defaultSql: string | 
 export function risingTimeSql(time: RisingTime): string {
   // `now(3)` cuts off the remaining digits, where MySQL's cast would round them up.
   const digits = / as datetime\((\d)\)/.exec(time.default.parts[1] as string)?.[1]
-  const limit = time.staysBehind ? `now(${digits})` : `now(6) + interval ${leadUsMax} microsecond`
+  const limit = time.default.isGuarded ? `now(${digits})` : `now(6) + interval ${leadUsMax} microsecond`
   return time.sqlAt(`least(greatest(now(6), timestamp'${time.floorText}') + interval ${time.offsetUs} microsecond, ${limit})`)
 }
 

@@ -28,12 +28,13 @@ export function timeDefaultsOf(
     readonly isDefaultGuarded: boolean
   }[],
   checks: readonly string[],
-): TimeDefault[] {
+): readonly TimeDefault[] {
+  if (columns.some((each) => !each.mayReplaceDefault && withPlaceholders(each.defaultSql ?? '').includes(clockPlaceholder))) return []
   const hasRunningClock = (column: string): boolean =>
     columns.some(({ name, defaultSql }) => name === column && defaultSql?.includes('clock_timestamp()') === true)
-  const defaults = columns.flatMap(({ name, defaultSql, mayReplaceDefault, isDefaultGuarded, ...column }) => {
+  const defaults = columns.flatMap(({ name, defaultSql, isDefaultGuarded, ...column }) => {
     const type = column.baseType ?? column.type
-    if (defaultSql === null || type === 'date' || !mayReplaceDefault) return []
+    if (defaultSql === null || type === 'date') return []
     const sql = withPlaceholders(defaultSql)
     // `clock_timestamp()` rises by itself, and may be finer than the row's time.
     return hasRunningClock(name) && !isPlainTimestamp(type, sql) ? [] : timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded)
@@ -43,8 +44,8 @@ export function timeDefaultsOf(
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */
 export function risingTimeSql(time: RisingTime, floor: string, offset: string): string {
-  const clock = time.staysBehind ? 'now()' : 'statement_timestamp()'
-  const limit = time.staysBehind ? clock : `${clock} + interval '${leadUsMax} microseconds'`
+  const clock = time.default.isGuarded ? 'now()' : 'statement_timestamp()'
+  const limit = time.default.isGuarded ? clock : `${clock} + interval '${leadUsMax} microseconds'`
   const sql = time.sqlAt(
     `least(greatest(${clock}, ${floor}::timestamp at time zone 'UTC') + ${offset} * interval '1 microsecond', ${limit})`,
   )

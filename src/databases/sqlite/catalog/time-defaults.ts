@@ -41,8 +41,8 @@ export function withTimeValues(rows: PackedRows, query: (text: string, values: r
   const values = [...rows.values]
   for (const position of positions) {
     const times = values.filter((_, index) => index % width === position) as unknown as RisingTime[]
-    const timesUs = times.map(({ floorUs, offsetUs, staysBehind }) =>
-      Math.min(Math.max(clockUs, floorUs) + offsetUs, clockUs + (staysBehind ? 0 : leadUsMax)),
+    const timesUs = times.map(({ floorUs, offsetUs, default: { isGuarded } }) =>
+      Math.min(Math.max(clockUs, floorUs) + offsetUs, clockUs + (isGuarded ? 0 : leadUsMax)),
     )
     // Like 'now', a time with a zone is not shifted by the modifier 'utc'.
     const sql = (times[0] as RisingTime).sqlAt("datetime(value / 1e6, 'unixepoch', 'subsec') || 'Z'")
