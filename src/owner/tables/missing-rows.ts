@@ -46,6 +46,13 @@ export const asInsert = ({ shape, values, id }: Write): Write => ({
   id,
 })
 
+/**
+ * True if the database may round the key or a trigger may change it, so that an upsert meets a row that a read has missed.
+ * Under row-level security, that row is more likely hidden, and the handler expects a duplicate key.
+ */
+const mayChangeKey = ({ id, shape: { table, sideEffectFallback } }: Write): boolean =>
+  id === null || (sideEffectFallback !== null && table.schema.hidesRows !== true)
+
 /** Decides whether the upsert of a row that is not locked is sent as a trial. */
 type IsTrial = (table: BoundTable, name: string, wasMissing: boolean) => boolean
 const ifMissing: IsTrial = (_table, _name, wasMissing) => wasMissing
@@ -156,8 +163,7 @@ export class MissingRows {
     const missingAt = known.missingAt.get(name)
     const mayBeCreatedAt = Math.max(this.#sideEffectAt, id === null ? known.createdAt : known.createdUncomparedAt)
     if (missingAt !== undefined && missingAt >= mayBeCreatedAt) {
-      // An upsert may round a key that only the database can compare, and so meet a row that the read has missed.
-      if (method === 'upsert' && id !== null) return asInsert(write)
+      if (method === 'upsert' && !mayChangeKey(write)) return asInsert(write)
       if (method !== 'upsert' && (known.locksAtMiss.get(name) ?? this.lockCount) === this.lockCount) return null
     }
     if (table.isSerializable || (method !== 'upsert' && known.reserved?.has(name) === true)) return write

@@ -378,6 +378,18 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     },
   )
 
+  it('upserts a row that the handler has not found, because a trigger changes the key', async () => {
+    const { handle, runExternal } = await openDatabase(
+      'postgres',
+      `create table member (mail text primary key, n integer); insert into member values ('ann', 0);
+        create function fold() returns trigger language plpgsql as $$ begin new.mail = lower(new.mail); return new; end $$;
+        create trigger fold before insert on member for each row execute function fold()`,
+    )
+    const shop = await startSteps({ member: table<{ mail: string }>(handle, 'member').key('mail') })
+    const step: Step = async ({ member }) => (await member.get('Ann')) ?? member.upsert({ mail: 'Ann', n: 1 }, { add: ['n'] })
+    expect([await shop.batch(step, step), await runExternal('select n from member')]).toEqual([[null, null], [{ n: 2 }]])
+  })
+
   it('locks the row of an upsert that changes no column, even if another program is just inserting that row', async () => {
     const shop = await start('postgres')
     const ensure: Step = async ({ plain, child }) => {
