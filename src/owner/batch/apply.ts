@@ -190,6 +190,7 @@ async function applyPart(
       const cause = isInstance(error, HandlerFailed) ? error.error : error
       if (ready.length === 1) {
         const onlyCommand = ready[0] as Command
+        if (violation === null && context.violations.suspectTime(onlyCommand, cause)) continue
         const retryDecision =
           violation === null ? decideRetry(onlyCommand, cause, limits) : context.violations.decideRetry(onlyCommand, violation)
         if (retryDecision === null) continue

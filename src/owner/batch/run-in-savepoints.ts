@@ -72,9 +72,10 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       const violation = violationOf(batch.failure)
       if (violation !== null && readsSnapshot(command)) throw error
       const mustWait = error === runLater || isRowLocked(batch.failure)
+      const mustRerun = !mustWait && (error === runAgain || (violation === null && attempt.violations.suspectTime(command, batch.failure)))
       await batch.rollbackToSavepoint()
       discardResult(attempt, command)
-      if (error === runAgain && !mustWait) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
+      if (mustRerun) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
       else if (violation === null) recordFailure(attempt, mustWait ? postpone(command, limits) : decideRetry(command, error, limits))
       else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
     }

@@ -7,7 +7,7 @@
  *   a command ahead of the command that creates its parent row.
  * - On a database server, the command is first run once more. Another program may have written between the command's
  *   read and its write, and the handler may then decide differently.
- * - A check may refuse a default time that Headrace has chosen (owner/tables/insert-times.ts). On every database, the
+ * - A check or a trigger may refuse a default time that Headrace has chosen (owner/tables/insert-times.ts). On every database, the
  *   command then runs once more with the plain default.
  * - A refused trial (owner/tables/missing-rows.ts) is no violation. The command runs again, unbatched.
  * - `load`, `save` and table commands run without a savepoint until a write is refused. After a refusal, commands with
@@ -82,6 +82,13 @@ export class ConstraintViolations {
 
   mayHaveRefused({ position }: { readonly position: number }, value: ChosenValue): boolean {
     return this.#chosen[value].get(position) === true
+  }
+
+  /** Returns true if the command must run once more, because the error may be a trigger's refusal of a default time. */
+  suspectTime({ entry }: Command, error: unknown): boolean {
+    const isSuspect = HeadraceError.is(error) && error.code === 'sql-failed' && this.#chosen.time.get(entry.position) === false
+    if (isSuspect) this.#chosen.time.set(entry.position, true)
+    return isSuspect
   }
 
   refusedTrialsOf(position: number): Set<string> {

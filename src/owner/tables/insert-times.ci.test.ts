@@ -49,6 +49,23 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal(`select id from post where us % 1000000 <> ${microseconds} or logged <= at`)).toEqual([])
     })
 
+    it('accepts the rows whose trigger refuses an earlier time than the clock', async () => {
+      const schemas = {
+        postgres: `create table post (id integer, at timestamptz default now() check (at > '2000-01-01'));
+          create function refuse() returns trigger language plpgsql as $$ begin raise exception 'refused'; end $$;
+          create trigger refuse before insert on post for each row when (new.at < now() or new.id = 0) execute function refuse()`,
+        mariadb: `create table post (id integer, at datetime(3) default now(3) check (at > '2000-01-01'));
+          create trigger refuse before insert on post for each row if new.at < now(3) or new.id = 0 then signal sqlstate '45000'; end if`,
+      }
+      const { handle, runExternal } = await openDatabase(engine, 'create table other (id integer)')
+      for (const statement of schemas[engine].split(/;\n/)) await runExternal(statement)
+      const shop = await startSteps({ post: table(handle, 'post', { triggersSet: [] }) })
+      const insertsTwo: Step = ({ post }) => void [post.insert({ id: 1 }), post.insert({ id: 2 })]
+      expect(await shop.batch(insertsTwo)).toEqual([null])
+      await sleep(5)
+      expect(await shop.alone(insertsTwo, ...insertsOf(0, 1))).toEqual([null, expect.stringContaining('sql-failed')])
+    })
+
     if (engine !== 'postgres') return
 
     it('accepts all rows of a table with a key on the time, and a check that compares a default with the clock', async () => {
