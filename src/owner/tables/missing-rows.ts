@@ -163,8 +163,10 @@ export class MissingRows {
     const missingAt = known.missingAt.get(name)
     const mayBeCreatedAt = Math.max(this.#sideEffectAt, id === null ? known.createdAt : known.createdUncomparedAt)
     if (missingAt !== undefined && missingAt >= mayBeCreatedAt) {
-      if (method === 'upsert' && !mayChangeKey(write)) return asInsert(write)
-      if (method !== 'upsert' && (known.locksAtMiss.get(name) ?? this.lockCount) === this.lockCount) return null
+      // This is undefined for an id from `nextId` that the handler has not read.
+      const locksAtMiss = known.locksAtMiss.get(name)
+      if (method === 'upsert' && (locksAtMiss === undefined || !mayChangeKey(write))) return asInsert(write)
+      if (method !== 'upsert' && (locksAtMiss ?? this.lockCount) === this.lockCount) return null
     }
     if (table.isSerializable || (method !== 'upsert' && known.reserved?.has(name) === true)) return write
     // A shape of its own gives a trial a statement of its own, so that a refusal identifies it.

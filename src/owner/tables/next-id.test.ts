@@ -21,6 +21,17 @@ it('shares the counter of AUTOINCREMENT with inserts that have no id', async () 
   expect(await shop.batch(keeps)).toEqual([5])
 })
 
+it("does not upsert over the row of a trigger that takes the upsert's id", async () => {
+  const { handle, runExternal } = await openDatabase(
+    'sqlite',
+    `create table line (id integer primary key, n integer);
+      create trigger parent before insert on line when new.n = 1 begin insert into line (n) values (0); end`,
+  )
+  const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })
+  expect(await shop.batch(async ({ line }) => line.upsert({ id: await line.nextId(), n: 1 }))).toEqual([null])
+  expect(await runExternal('select n from line order by id')).toEqual([{ n: 0 }, { n: 1 }])
+})
+
 it.each([0, 3])('keeps the results of changes() and last_insert_rowid() after %i changed rows', async (count) => {
   const schema =
     'create table line (id integer primary key autoincrement, n integer, m integer); create table sale (id integer primary key)'
