@@ -73,7 +73,7 @@ function requeue({ remainingSegments }: AttemptState, segments: readonly (readon
 function beginTimes({ remainingSegments, violations }: AttemptState, commands: readonly Command[], layout: BoundTables): void {
   const commandCount = remainingSegments.reduce((count, { length }) => count + length, commands.length)
   for (const times of layout.insertTimes) times.begin(commandCount)
-  if (layout.hasGuardedTimes) violations.expectRefusal(commands, 'time')
+  if (layout.mayRefuseTimes) violations.expectRefusal(commands, 'time')
 }
 
 /** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */

@@ -7,8 +7,8 @@
  * run ahead of the clock, and return to the clock afterwards.
  *
  * Guarded times must not pass the clock. They start behind it, by a *lag* that leaves
- * room for the rest of the batch. If the database refuses such a time, the command runs again with *plain* defaults,
- * which are left to the database.
+ * room for the rest of the batch. If the database refuses such a time, or a trigger refuses any time, the command runs
+ * again with *plain* defaults, which are left to the database.
  */
 import type { Row } from '../../databases/contract.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
@@ -28,6 +28,9 @@ function stepOf({ timeDefaults = [] }: TableSchema): number {
   const steps = timeDefaults.map(({ stepUs }) => stepUs)
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
 }
+
+export const mayRefuseTimes = ({ timeDefaults: [first] = [], sideEffects }: TableSchema): boolean =>
+  first !== undefined && (first.isGuarded || sideEffects !== null)
 
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
@@ -58,8 +61,8 @@ export class InsertTimes {
   write(schema: TableSchema, rows: readonly Row[], send: (rows: readonly Row[], filled: string[]) => Promise<unknown>): Promise<unknown> {
     const omitted = (schema.timeDefaults ?? []).filter(({ column }) => !Object.hasOwn(rows[0] ?? {}, column))
     if (omitted.length === 0) return send(rows, [])
-    const isGuarded = omitted.some((each) => each.isGuarded)
-    const isPlain = isGuarded && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)
+    const mayRefuse = mayRefuseTimes(schema)
+    const isPlain = mayRefuse && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)
     const defaults = isPlain ? [] : omitted
     const filled = defaults.map(({ column }) => column)
     const copies = this.#fill(schema, defaults, rows)
@@ -67,7 +70,7 @@ export class InsertTimes {
       isPlain && schema.hasTransactionClock !== true && rows.length > 1
         ? Promise.all(copies.map((row) => send([row], filled)))
         : send(copies, filled)
-    if (isGuarded)
+    if (mayRefuse)
       sent.then(
         () => this.#recordSuccess(isPlain),
         () => (this.#wasRefused = !isPlain),

@@ -192,6 +192,21 @@ export function insertTimesOn(engine: Engine): void {
     expect(await shop.runExternal(`${tiesSql('closed')} and later.closed <> post.closed`)).toEqual([])
   })
 
+  it('accepts the rows whose trigger refuses a later time than the clock', async () => {
+    const refusals: Record<Engine, string> = {
+      postgres: "when (new.at > (clock_timestamp() at time zone 'utc') + interval '1 ms') execute function refuse()",
+      mariadb: "if new.at > sysdate(6) then signal sqlstate '45000'; end if",
+      sqlite: "when new.at > datetime('subsec') begin select raise(abort, 'refused'); end",
+    }
+    const { handle, runExternal } = await openDatabase(engine, `create table post (id integer, at ${spellings[engine][0]})`)
+    const shop = await startSteps({ post: table(handle, 'post') })
+    if (engine === 'postgres')
+      await runExternal("create function refuse() returns trigger language plpgsql as 'begin raise ''refused''; end'")
+    await runExternal(`create trigger refuse before insert on post for each row ${refusals[engine]}`)
+    const insertsMany: Step = (tables) => void insertsOf(1, 90).map((step) => step(tables, null))
+    expect(await shop.batch(insertsMany, insertsMany)).toEqual([null, null])
+  })
+
   it('never lets the default times fall, or run more than 100 ms ahead of the clock', async () => {
     const shop = await start(spellings[engine].slice(0, 1))
     for (const from of [0, 500]) {
