@@ -79,7 +79,7 @@ export interface TimeDefault {
   readonly parts: readonly string[]
   /** The smallest difference between two times that the column is taken to keep. */
   readonly stepUs: number
-  /** True if a check, a generated column, a policy or a domain may compare one of the table's default times with the clock. */
+  /** True if a trigger, a check, a generated column, a policy or a domain may compare one of the table's default times with the clock. */
   readonly isGuarded: boolean
 }
 

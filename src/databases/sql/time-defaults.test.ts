@@ -10,12 +10,12 @@ it.each([
   ['created', "CHECK (`a` <> 'it\\'s' and `created` < `b` and `c` <> '')", true],
   ['created', "check (a > 0 /* it's */ and created < b and c <> '')", true],
 ])('tells whether %s is guarded by %s', (column, check, isGuarded) => {
-  expect(guardedByChecks([{ column, parts: [], stepUs: 1, isGuarded: false }], [check])).toMatchObject([{ isGuarded }])
+  expect(guardedByChecks([{ column, parts: [], stepUs: 1, isGuarded: false }], [check], false)).toMatchObject([{ isGuarded }])
 })
 
 it('keeps the other times behind the clock if only a running clock is checked', () => {
   const defaults = ['created', 'logged'].map((column) => ({ column, parts: [], stepUs: 1, isGuarded: false }))
-  expect(guardedByChecks(defaults, ['CHECK (logged < due)'], (column) => column === 'logged')).toMatchObject([
+  expect(guardedByChecks(defaults, ['CHECK (logged < due)'], false, (column) => column === 'logged')).toMatchObject([
     { column: 'created', isGuarded: true },
   ])
 })

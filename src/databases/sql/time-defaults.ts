@@ -8,9 +8,9 @@
  * The clock is the database's, at the start of the statement. `owner/tables/insert-times.ts` chooses the floor and the
  * offset. Times are in microseconds since 1970.
  *
- * A table's defaults are *guarded* if a check, a generated column, a policy or a domain mentions one of their columns. A
- * check such as `updated_at >= created_at` would refuse a later update if `created_at` were ahead of the clock. So
- * guarded times have no lead, and their clock is the one that `now()` reads.
+ * A table's defaults are *guarded* if it has triggers, or if a check, a generated column, a policy or a domain mentions
+ * one of their columns. A check such as `updated_at >= created_at` would refuse a later update if `created_at` were
+ * ahead of the clock. So guarded times have no lead, and their clock is the one that `now()` reads.
  *
  * The start of a range can move in neither direction: it would pass the range's end, or overlap the previous range. So
  * if one default is part of a range, all defaults of its table are left to the database, and stay equal.
@@ -72,12 +72,13 @@ const nameOrConstant = /("[^"]*"|`[^`]*`)|'[^']*'|::timestamp(\(\d\))? with(out)
 export function guardedByChecks(
   defaults: readonly TimeDefault[],
   checks: readonly string[],
+  mayHaveTriggers: boolean,
   hasRunningClock: (column: string) => boolean = () => false,
 ): readonly TimeDefault[] {
   const expressions = checks.filter((sql) => !/^(CREATE|KEY) /.test(sql))
   // A backslash or a comment may hide the end of a string.
   const isChecked = mentionedIn(expressions.map((sql) => (/\\'|--|\/\*/.test(sql) ? sql : sql.replace(nameOrConstant, '$1 '))))
-  if (!defaults.some(({ column, isGuarded }) => isGuarded || isChecked(column))) return defaults
+  if (!mayHaveTriggers && !defaults.some(({ column, isGuarded }) => isGuarded || isChecked(column))) return defaults
   return defaults.flatMap((each) => (hasRunningClock(each.column) ? [] : { ...each, isGuarded: true }))
 }
 

@@ -26,6 +26,8 @@ interface Steps<T> {
   readonly run: (context: Parameters<RunHandler<unknown, Handles, Decision>['run']>[0]) => Promise<T> | T
   /** Turns the result of `run` into the decision. Its time does not count against the handler. */
   readonly finish?: (result: T, command: Command) => Promise<Decision>
+  /** Called once the database has accepted the writes of a command. */
+  readonly onAccepted?: () => void
 }
 
 export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<void> {
@@ -56,6 +58,7 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       if (decision.accepted) await endScope(attempt, [command])
       else closeHandles()
       await (decision.accepted ? batch.releaseSavepoint() : batch.rollbackToSavepoint())
+      if (decision.accepted) steps.onAccepted?.()
     } catch (thrown) {
       // This call records the failure through the handles, so it must start before they are closed.
       const unwrapped = unwrapOrmError(thrown)

@@ -86,7 +86,8 @@ export class ConstraintViolations {
 
   /** Returns true if the command must run once more, because the error may be a trigger's refusal of a default time. */
   suspectTime({ entry }: Command, error: unknown): boolean {
-    const isSuspect = HeadraceError.is(error) && error.code === 'sql-failed' && this.#chosen.time.get(entry.position) === false
+    const isSuspect =
+      HeadraceError.is(error) && ['sql-failed', 'engine-refused'].includes(error.code) && this.#chosen.time.get(entry.position) === false
     if (isSuspect) this.#chosen.time.set(entry.position, true)
     return isSuspect
   }

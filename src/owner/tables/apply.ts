@@ -73,7 +73,7 @@ function requeue({ remainingSegments }: AttemptState, segments: readonly (readon
 function beginTimes({ remainingSegments, violations }: AttemptState, commands: readonly Command[], layout: BoundTables): void {
   const commandCount = remainingSegments.reduce((count, { length }) => count + length, commands.length)
   for (const times of layout.insertTimes) times.begin(commandCount)
-  if (layout.mayRefuseTimes) violations.expectRefusal(commands, 'time')
+  if (layout.hasGuardedTimes) violations.expectRefusal(commands, 'time')
 }
 
 /** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */
@@ -96,6 +96,9 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
     finish(check, { entry: { acceptedAt } }) {
       heartbeats.alive(timeoutMs)
       return check({ batch, timeoutMs, acceptedAt, isFirst: results.outcomes.size === 0 })
+    },
+    onAccepted() {
+      for (const times of layout.insertTimes) times.recordAccepted()
     },
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.

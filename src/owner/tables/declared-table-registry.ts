@@ -18,7 +18,7 @@ import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
-import { type InsertTimes, mayRefuseTimes } from './insert-times.ts'
+import type { InsertTimes } from './insert-times.ts'
 import type { DeclaredTable, TableSchemas } from './schemas.ts'
 
 export interface BoundTable {
@@ -71,7 +71,7 @@ export type PredictedRow = Readonly<Record<string, Predicted>>
 export class BoundTables {
   /** The times of the tables that have a time default. See `insert-times.ts`. */
   readonly insertTimes: readonly InsertTimes[]
-  readonly mayRefuseTimes: boolean
+  readonly hasGuardedTimes: boolean
   /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
   readonly #tables: readonly BoundTable[]
@@ -80,7 +80,7 @@ export class BoundTables {
 
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
     this.insertTimes = tables.filter(({ schema: { timeDefaults = [] } }) => timeDefaults.length > 0).map((table) => table.insertTimes)
-    this.mayRefuseTimes = tables.some(({ schema }) => mayRefuseTimes(schema))
+    this.hasGuardedTimes = tables.some(({ schema }) => schema.timeDefaults?.[0]?.isGuarded === true)
     this.triggerMayTakeId =
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)

@@ -51,8 +51,8 @@ for (const engine of ['postgres', 'mariadb'] as const) {
 
     it('accepts the rows whose trigger refuses an earlier time than the clock', async () => {
       const schemas = {
-        postgres: `create table post (id integer, at timestamptz default now() check (at > '2000-01-01'));
-          create function refuse() returns trigger language plpgsql as $$ begin raise exception 'refused'; end $$;
+        postgres: `create table post (id integer, at timestamptz default now());
+          create function refuse() returns trigger language plpgsql as $$ begin raise insufficient_privilege; end $$;
           create trigger refuse before insert on post for each row when (new.at < now() or new.id = 0) execute function refuse()`,
         mariadb: `create table post (id integer, at datetime(3) default now(3) check (at > '2000-01-01'));
           create trigger refuse before insert on post for each row if new.at < now(3) or new.id = 0 then signal sqlstate '45000'; end if`,
@@ -63,7 +63,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       const insertsTwo: Step = ({ post }) => void [post.insert({ id: 1 }), post.insert({ id: 2 })]
       expect(await shop.batch(insertsTwo)).toEqual([null])
       await sleep(5)
-      expect(await shop.alone(insertsTwo, ...insertsOf(0, 1))).toEqual([null, expect.stringContaining('sql-failed')])
+      expect(await shop.alone(insertsTwo, ...insertsOf(0, 1))).toEqual([null, expect.stringMatching(/sql-failed|engine-refused/)])
     })
 
     if (engine !== 'postgres') return
@@ -126,6 +126,27 @@ for (const engine of ['postgres', 'mariadb'] as const) {
         for (let id = 0; id < 90; id++) post.insert({ id })
       })
       expect(await runExternal('select distinct since, valid from post')).toHaveLength(count)
+    })
+
+    it('keeps rising times after commands whose other values were refused', async () => {
+      const { handle } = await openDatabase(
+        engine,
+        'create table post (id integer, at timestamptz unique default now(), check (id > 0 and at <= now()))',
+      )
+      const shop = await startSteps({ post: table(handle, 'post') })
+      for (const id of [1, 2, 3]) await shop.batch(({ post }) => void [post.insert({ id }), post.insert({ id: 0 })])
+      expect(await shop.batch(...insertsOf(4, 5))).toEqual(Array(5).fill(null))
+    })
+
+    it("uses the plain default in all of a command's tables after a refusal", async () => {
+      const { handle } = await openDatabase(
+        engine,
+        `create table sale (id integer, at timestamptz default now()); create table post (id integer, at timestamptz default now());
+          create function refuse() returns trigger language plpgsql as $$ begin assert new.at >= (select max(at) from sale); return new; end $$;
+          create trigger refuse before insert on post for each row execute function refuse()`,
+      )
+      const shop = await startSteps({ sale: table(handle, 'sale'), post: table(handle, 'post') })
+      expect(await shop.batch(({ sale, post }) => void [sale.insert({ id: 1 }), post.insert({ id: 1 })])).toEqual([null])
     })
 
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {

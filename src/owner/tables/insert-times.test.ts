@@ -65,6 +65,7 @@ it('sends a statement for each row once three commands have needed the plain def
     await expect(times.write(schema, [{ id }], refuseTimes)).rejects.toThrow()
     times.isRerun = true
     await times.write(schema, [{ id }], refuseTimes)
+    times.recordAccepted()
   }
   times.begin(2)
   await times.write(schema, [{ id: 4 }, { id: 5 }], refuseTimes)

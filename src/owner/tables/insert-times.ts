@@ -7,8 +7,8 @@
  * run ahead of the clock, and return to the clock afterwards.
  *
  * Guarded times must not pass the clock. They start behind it, by a *lag* that leaves
- * room for the rest of the batch. If the database refuses such a time, or a trigger refuses any time, the command runs
- * again with *plain* defaults, which are left to the database.
+ * room for the rest of the batch. If the database refuses such a time, the command runs again with *plain* defaults,
+ * which are left to the database.
  */
 import type { Row } from '../../databases/contract.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
@@ -29,13 +29,12 @@ function stepOf({ timeDefaults = [] }: TableSchema): number {
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
 }
 
-export const mayRefuseTimes = ({ timeDefaults: [first] = [], sideEffects }: TableSchema): boolean =>
-  first !== undefined && (first.isGuarded || sideEffects !== null)
-
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
   /** True while a command runs again after a refusal. */
   isRerun = false
+  /** The rows that the segment's write buffer has sent or is about to send, in any number of statements. */
+  bufferedRows = 0
   #floorUs = 0
   #floorAtBeginUs = 0
   /** The offset of the next row. */
@@ -52,6 +51,7 @@ export class InsertTimes {
   begin(commandCount: number): void {
     this.#laterCommands = commandCount - 1
     this.isRerun = false
+    this.bufferedRows = 0
     this.#floorAtBeginUs = this.#floorUs
     // An offset remains only from a segment that has failed.
     this.#offsetUs = 0
@@ -61,21 +61,27 @@ export class InsertTimes {
   write(schema: TableSchema, rows: readonly Row[], send: (rows: readonly Row[], filled: string[]) => Promise<unknown>): Promise<unknown> {
     const omitted = (schema.timeDefaults ?? []).filter(({ column }) => !Object.hasOwn(rows[0] ?? {}, column))
     if (omitted.length === 0) return send(rows, [])
-    const mayRefuse = mayRefuseTimes(schema)
-    const isPlain = mayRefuse && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)
-    const defaults = isPlain ? [] : omitted
-    const filled = defaults.map(({ column }) => column)
-    const copies = this.#fill(schema, defaults, rows)
-    const sent =
-      isPlain && schema.hasTransactionClock !== true && rows.length > 1
-        ? Promise.all(copies.map((row) => send([row], filled)))
-        : send(copies, filled)
-    if (mayRefuse)
+    const isGuarded = omitted.some((each) => each.isGuarded)
+    const isPlain = this.isRerun || (isGuarded && performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)
+    if (isPlain)
+      return schema.hasTransactionClock === true || rows.length === 1 ? send(rows, []) : Promise.all(rows.map((row) => send([row], [])))
+    const filled = omitted.map(({ column }) => column)
+    const sent = send(this.#fill(schema, omitted, rows), filled)
+    if (isGuarded)
       sent.then(
-        () => this.#recordSuccess(isPlain),
-        () => (this.#wasRefused = !isPlain),
+        () => (this.#wasRefused = false),
+        () => (this.#wasRefused = true),
       )
     return sent
+  }
+
+  /** Call this when the database has accepted all writes of a command that ran alone. */
+  recordAccepted(): void {
+    if (!this.isRerun || !this.#wasRefused) return
+    // The plain rows have the clock's time, and later rows must not come before them.
+    this.#offsetUs += this.#lagUs ?? 0
+    this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
+    this.#wasRefused = false
   }
 
   /** Ends a segment. `clock` was read after all rows so far were written. */
@@ -93,9 +99,9 @@ export class InsertTimes {
   }
 
   #fill(schema: TableSchema, defaults: readonly TimeDefault[], rows: readonly Row[]): readonly Row[] {
-    if (defaults.length === 0) return rows
     const stepUs = stepOf(schema)
-    const neededUs = (rows.length - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
+    const rowCount = Math.max(rows.length, this.bufferedRows - this.#laterCommands)
+    const neededUs = (rowCount - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
     if (this.#offsetUs === 0) this.#lagUs = defaults[0]?.isGuarded ? Math.min(neededUs, leadUsMax) : null
     this.#stepUs = stepUs
     const lagUs = this.#lagUs ?? 0
@@ -106,14 +112,5 @@ export class InsertTimes {
       this.#offsetUs += stepUs
       return copy as Row
     })
-  }
-
-  #recordSuccess(isPlain: boolean): void {
-    if (isPlain && this.#wasRefused) {
-      // The plain row has the clock's time, and later rows must not come before it.
-      this.#offsetUs += this.#lagUs ?? 0
-      this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
-    }
-    this.#wasRefused = false
   }
 }

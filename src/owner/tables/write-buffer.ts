@@ -67,7 +67,10 @@ export class WriteLog {
     this.#mergeable.clear()
     for (const [table, keys] of this.#unlocked) this.#planned.push(() => lockRows(table, [...keys.values()]))
     this.#unlocked.clear()
-    for (const { shape, rows } of plan.statements) this.#planned.push(() => sendWrites(shape, rows, shape.table.catalog.hidesChildTables))
+    for (const { shape, rows } of plan.statements) {
+      if (shape.createsRows) shape.table.insertTimes.bufferedRows += rows.length
+      this.#planned.push(() => sendWrites(shape, rows, shape.table.catalog.hidesChildTables))
+    }
   }
 }
 

@@ -117,6 +117,7 @@ export const tableCatalog: TableCatalog = {
       timeDefaults: guardedByChecks(
         timeDefaults.some(({ column }) => periodColumnsOf(definition).includes(column)) ? [] : timeDefaults,
         checks,
+        ['yes', 'unknown'].includes(textOf(table['has_triggers'])),
         (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),
       ),
       sequences: null,

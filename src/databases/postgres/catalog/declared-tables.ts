@@ -196,7 +196,7 @@ export const tableCatalog: TableCatalog = {
       isLockable: table.isLockable,
       deferred,
       cascades: cascades ? 'parent' : null,
-      timeDefaults: timeDefaultsOf(columns, checks),
+      timeDefaults: timeDefaultsOf(columns, checks, sideEffects === 'has triggers' || table.rewritesWrites),
       hasTransactionClock: true,
       sequences: new Map(columns.flatMap((column) => (column.sequence === null ? [] : [[column.name, column.sequence]]))),
     }

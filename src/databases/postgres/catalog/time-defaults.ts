@@ -28,6 +28,7 @@ export function timeDefaultsOf(
     readonly isDefaultGuarded: boolean
   }[],
   checks: readonly string[],
+  hasTriggers: boolean,
 ): readonly TimeDefault[] {
   if (columns.some((each) => !each.mayReplaceDefault && withPlaceholders(each.defaultSql ?? '').includes(clockPlaceholder))) return []
   const hasRunningClock = (column: string): boolean =>
@@ -39,7 +40,7 @@ export function timeDefaultsOf(
     // `clock_timestamp()` rises by itself, and may be finer than the row's time.
     return hasRunningClock(name) && !isPlainTimestamp(type, sql) ? [] : timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded)
   })
-  return guardedByChecks(defaults, checks, hasRunningClock)
+  return guardedByChecks(defaults, checks, hasTriggers, hasRunningClock)
 }
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */

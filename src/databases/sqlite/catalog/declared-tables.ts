@@ -87,6 +87,7 @@ export const tableCatalog: TableCatalog = {
       timeDefaults: guardedByChecks(
         columnMetadata.flatMap((each) => timeDefaultsOf(each.name, each.defaultSql)),
         expressionsIn(create),
+        sqlOf('trigger').length > 0,
       ),
       sequences: null,
       rewritesWrites: resolvesConflicts(definitions) || sqlOf('trigger').some((sql) => raiseIgnore.test(sql)),

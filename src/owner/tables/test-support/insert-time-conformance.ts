@@ -192,19 +192,19 @@ export function insertTimesOn(engine: Engine): void {
     expect(await shop.runExternal(`${tiesSql('closed')} and later.closed <> post.closed`)).toEqual([])
   })
 
-  it('accepts the rows whose trigger refuses a later time than the clock', async () => {
-    const refusals: Record<Engine, string> = {
-      postgres: "when (new.at > (clock_timestamp() at time zone 'utc') + interval '1 ms') execute function refuse()",
-      mariadb: "if new.at > sysdate(6) then signal sqlstate '45000'; end if",
-      sqlite: "when new.at > datetime('subsec') begin select raise(abort, 'refused'); end",
+  it('shows a trigger no later time than the clock', async () => {
+    const skips: Record<Engine, string> = {
+      postgres: "when (new.at > (now() at time zone 'utc') + interval '1 ms') execute function skip()",
+      mariadb: 'set new.id = if(new.at > sysdate(6), null, new.id)',
+      sqlite: "when new.at > datetime('subsec') begin select raise(ignore); end",
     }
     const { handle, runExternal } = await openDatabase(engine, `create table post (id integer, at ${spellings[engine][0]})`)
     const shop = await startSteps({ post: table(handle, 'post') })
-    if (engine === 'postgres')
-      await runExternal("create function refuse() returns trigger language plpgsql as 'begin raise ''refused''; end'")
-    await runExternal(`create trigger refuse before insert on post for each row ${refusals[engine]}`)
+    if (engine === 'postgres') await runExternal("create function skip() returns trigger language plpgsql as 'begin return null; end'")
+    await runExternal(`create trigger skip before insert on post for each row ${skips[engine]}`)
     const insertsMany: Step = (tables) => void insertsOf(1, 90).map((step) => step(tables, null))
-    expect(await shop.batch(insertsMany, insertsMany)).toEqual([null, null])
+    await shop.batch(insertsMany)
+    expect(await runExternal('select distinct at from post where id is not null')).toHaveLength(90)
   })
 
   it('never lets the default times fall, or run more than 100 ms ahead of the clock', async () => {
