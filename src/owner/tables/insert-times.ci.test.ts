@@ -6,6 +6,7 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { mysql } from '../../entries/mysql.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
 import { insertsOf, insertTimesOn, tiesSql } from './test-support/insert-time-conformance.ts'
 
@@ -66,7 +67,51 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await shop.alone(insertsTwo, ...insertsOf(0, 1))).toEqual([null, expect.stringMatching(/sql-failed|engine-refused/)])
     })
 
-    if (engine !== 'postgres') return
+    it('lets no time fall in the other tables of a command whose time was refused', async () => {
+      const time = engine === 'postgres' ? 'timestamptz(3) default now()' : 'datetime(3) default now(3)'
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        `create table post (id integer, at ${time}); create table log (id integer, at ${time}, check (at > '2000-01-01'));
+          create table offer (id integer, at ${time})`,
+      )
+      await runExternal(
+        engine === 'postgres'
+          ? 'alter table offer add check (at = now()::timestamptz(3))'
+          : "create trigger refuse before insert on offer for each row if new.at < now(3) then signal sqlstate '23000'; end if",
+      )
+      const shop = await startSteps(Object.fromEntries(['post', 'log', 'offer'].map((name) => [name, table(handle, name)])))
+      const steps = Array.from(
+        { length: 90 },
+        (_, id): Step =>
+          ({ post, log, offer }) => {
+            for (const each of [post, log]) each.insert({ id })
+            if (id === 5) offer.insert({ id })
+          },
+      )
+      expect(await shop.batch(...steps)).toEqual(Array(90).fill(null))
+      for (const name of ['post', 'log'])
+        expect(await runExternal(`select a.id from ${name} a join ${name} b on b.id = a.id + 1 where b.at < a.at`)).toEqual([])
+    })
+
+    if (engine !== 'postgres') {
+      it('keeps the plain default of a column that the account may not insert', async () => {
+        let url = new URL('mysql://unset')
+        const schema = 'create table post (id integer, at datetime(6) default now(6))'
+        const { runExternal } = await openDatabase(engine, schema, 'shop', async (given) => {
+          url = new URL(given)
+          return given
+        })
+        url.username = url.pathname.slice(1)
+        const account = `${url.username}@'127.0.0.1'`
+        await runExternal(`create user ${account}`)
+        await runExternal(`/*!80000 grant xa_recover_admin on *.* to ${account} */`)
+        for (const [name] of (await runExternal('show tables')).map(Object.values))
+          await runExternal(`grant ${name === 'post' ? 'select, trigger, insert (id)' : 'all'} on ${name} to ${account}`)
+        const shop = await startSteps({ post: table(mysql('shop', { url: url.href }), 'post') })
+        expect(await shop.batch(...insertsOf(1, 2))).toEqual([null, null])
+      })
+      return
+    }
 
     it('accepts all rows of a table with a key on the time, and a check that compares a default with the clock', async () => {
       const { handle, runExternal } = await openDatabase(
@@ -138,15 +183,17 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await shop.batch(...insertsOf(4, 5))).toEqual(Array(5).fill(null))
     })
 
-    it("uses the plain default in all of a command's tables after a refusal", async () => {
-      const { handle } = await openDatabase(
+    it('leaves statement_timestamp() to the database if the times must stay behind the clock', async () => {
+      const { handle, runExternal } = await openDatabase(
         engine,
-        `create table sale (id integer, at timestamptz default now()); create table post (id integer, at timestamptz default now());
-          create function refuse() returns trigger language plpgsql as $$ begin assert new.at >= (select max(at) from sale); return new; end $$;
-          create trigger refuse before insert on post for each row execute function refuse()`,
+        "create table post (id integer, at timestamptz default statement_timestamp() check (at > '2000-01-01'), started timestamptz default now())",
       )
-      const shop = await startSteps({ sale: table(handle, 'sale'), post: table(handle, 'post') })
-      expect(await shop.batch(({ sale, post }) => void [sale.insert({ id: 1 }), post.insert({ id: 1 })])).toEqual([null])
+      const shop = await startSteps({ post: table(handle, 'post') })
+      await shop.alone(async ({ post }, { databases }) => {
+        await databases.database.sql`select pg_sleep(0.01)`
+        post.insert({ id: 1 })
+      })
+      expect(await runExternal("select id from post where at >= started + interval '10 ms'")).toEqual([{ id: 1 }])
     })
 
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {

@@ -44,13 +44,16 @@ export class InsertTimes {
   #lagUs: number | null = null
   #laterCommands = 0
   #wasRefused = false
+  #rerunHasRows = false
+  /** True if the segment has stored a row with the clock's time, which later rows must not precede. */
+  #hasPlainRows = false
   /** The times of the latest refusals that a plain default has repaired. */
   #refusedAt: readonly number[] = Array(refusalsMax).fill(Number.NEGATIVE_INFINITY)
 
   /** Starts a segment. `commandCount` includes the rest of the batch. */
   begin(commandCount: number): void {
     this.#laterCommands = commandCount - 1
-    this.isRerun = false
+    this.isRerun = this.#rerunHasRows = this.#hasPlainRows = false
     this.bufferedRows = 0
     this.#floorAtBeginUs = this.#floorUs
     // An offset remains only from a segment that has failed.
@@ -62,9 +65,11 @@ export class InsertTimes {
     const omitted = (schema.timeDefaults ?? []).filter(({ column }) => !Object.hasOwn(rows[0] ?? {}, column))
     if (omitted.length === 0) return send(rows, [])
     const isGuarded = omitted.some((each) => each.isGuarded)
-    const isPlain = this.isRerun || (isGuarded && performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)
-    if (isPlain)
+    if (isGuarded && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)) {
+      if (this.isRerun) this.#rerunHasRows = true
+      else this.#hasPlainRows = true
       return schema.hasTransactionClock === true || rows.length === 1 ? send(rows, []) : Promise.all(rows.map((row) => send([row], [])))
+    }
     const filled = omitted.map(({ column }) => column)
     const sent = send(this.#fill(schema, omitted, rows), filled)
     if (isGuarded)
@@ -77,18 +82,17 @@ export class InsertTimes {
 
   /** Call this when the database has accepted all writes of a command that ran alone. */
   recordAccepted(): void {
-    if (!this.isRerun || !this.#wasRefused) return
-    // The plain rows have the clock's time, and later rows must not come before them.
-    this.#offsetUs += this.#lagUs ?? 0
-    this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
-    this.#wasRefused = false
+    if (!this.isRerun || !this.#rerunHasRows) return
+    if (this.#wasRefused) this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
+    this.#wasRefused = this.#rerunHasRows = false
+    this.#hasPlainRows = true
   }
 
   /** Ends a segment. `clock` was read after all rows so far were written. */
   advance({ currentUs, defaultUs }: Clock): void {
-    if (this.#offsetUs === 0) return
     const [startUs, endUs] = this.#lagUs === null ? [currentUs, currentUs + leadUsMax] : [defaultUs - this.#lagUs, defaultUs]
-    this.#floorUs = Math.min(Math.max(this.#floorUs, startUs) + this.#offsetUs, endUs + this.#stepUs)
+    if (this.#hasPlainRows) this.#floorUs = defaultUs + this.#stepUs
+    else if (this.#offsetUs > 0) this.#floorUs = Math.min(Math.max(this.#floorUs, startUs) + this.#offsetUs, endUs + this.#stepUs)
     this.#offsetUs = 0
   }
 
@@ -104,7 +108,7 @@ export class InsertTimes {
     const neededUs = (rowCount - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
     if (this.#offsetUs === 0) this.#lagUs = defaults[0]?.isGuarded ? Math.min(neededUs, leadUsMax) : null
     this.#stepUs = stepUs
-    const lagUs = this.#lagUs ?? 0
+    const lagUs = this.#hasPlainRows ? 0 : (this.#lagUs ?? 0)
     return rows.map((row) => {
       const copy: Record<string, unknown> = Object.assign({}, row)
       // max(clock - lag, floor) + offset equals max(clock, floor + lag) + offset - lag.

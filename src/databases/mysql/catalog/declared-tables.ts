@@ -49,7 +49,7 @@ const listedQuery = (name: string): string =>
   `select table_name from information_schema.tables where ${tableCondition(name, 'table_schema', 'cast(table_name as binary)')}`
 
 const columnsQuery = (name: string): string => `select column_name as name, column_type as type, is_nullable as nullable, extra as extra,
-  character_maximum_length as length, character_set_name as charset, collation_name as collation
+  character_maximum_length as length, character_set_name as charset, collation_name as collation, privileges as privileges
 from information_schema.columns where ${tableCondition(name)} order by ordinal_position`
 
 const versionOf = (definition: string | null, triggers: unknown): string => `${textOf(triggers)} ${definition}`
@@ -101,6 +101,8 @@ export const tableCatalog: TableCatalog = {
     for (const [column, schema] of schemas) schemas.set(column, { ...schema, isIndexed: indexesEveryUpdate || isIndexed(column) })
     // Remove invisible columns only now, because an index on a generated one also covers its source columns.
     for (const column of columns) if (/invisible/i.test(textOf(column['extra']))) schemas.delete(String(column['name']))
+    const notInsertable = columns.filter((column) => !textOf(column['privileges']).includes('insert'))
+    const needsPlainDefault = [...periodColumnsOf(definition), ...notInsertable.map((column) => String(column['name']))]
     const timeDefaults = columnMetadata.flatMap((each, index) =>
       timeDefaultsOf(each.name, textOf(columns[index]?.['type']), each.defaultSql),
     )
@@ -115,7 +117,7 @@ export const tableCatalog: TableCatalog = {
       sideEffects: sideEffectsOf(table),
       cascades: foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line)) ? 'child' : null,
       timeDefaults: guardedByChecks(
-        timeDefaults.some(({ column }) => periodColumnsOf(definition).includes(column)) ? [] : timeDefaults,
+        timeDefaults.some(({ column }) => needsPlainDefault.includes(column)) ? [] : timeDefaults,
         checks,
         ['yes', 'unknown'].includes(textOf(table['has_triggers'])),
         (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),

@@ -31,15 +31,17 @@ export function timeDefaultsOf(
   hasTriggers: boolean,
 ): readonly TimeDefault[] {
   if (columns.some((each) => !each.mayReplaceDefault && withPlaceholders(each.defaultSql ?? '').includes(clockPlaceholder))) return []
-  const hasRunningClock = (column: string): boolean =>
-    columns.some(({ name, defaultSql }) => name === column && defaultSql?.includes('clock_timestamp()') === true)
   const defaults = columns.flatMap(({ name, defaultSql, isDefaultGuarded, ...column }) => {
     const type = column.baseType ?? column.type
     if (defaultSql === null || type === 'date') return []
     const sql = withPlaceholders(defaultSql)
     // `clock_timestamp()` rises by itself, and may be finer than the row's time.
-    return hasRunningClock(name) && !isPlainTimestamp(type, sql) ? [] : timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded)
+    return defaultSql.includes('clock_timestamp()') && !isPlainTimestamp(type, sql)
+      ? []
+      : timeDefaultOf(name, sql, digitsIn(type, sql), isDefaultGuarded)
   })
+  const hasRunningClock = (column: string): boolean =>
+    columns.some(({ name, defaultSql }) => name === column && /\b(clock|statement)_timestamp\(/.test(defaultSql ?? ''))
   return guardedByChecks(defaults, checks, hasTriggers, hasRunningClock)
 }
 
