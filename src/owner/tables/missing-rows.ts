@@ -51,7 +51,7 @@ export const asInsert = ({ shape, values, id }: Write): Write => ({
  * Under row-level security, that row is more likely hidden, and the handler expects a duplicate key.
  */
 const mayChangeKey = ({ id, shape: { table, sideEffectFallback } }: Write): boolean =>
-  id === null || (sideEffectFallback !== null && table.schema.hidesRows !== true)
+  table.schema.hidesRows !== true && (id === null || sideEffectFallback !== null)
 
 /** Decides whether the upsert of a row that is not locked is sent as a trial. */
 type IsTrial = (table: BoundTable, name: string, wasMissing: boolean) => boolean

@@ -621,6 +621,19 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect([await shop.alone(step), await runExternal('select from plain')]).toEqual([[[2, 0, null]], []])
   })
 
+  it('reports the duplicate key of a row that a policy hides, even if only the database can compare the key', async () => {
+    const { handle, runExternal } = await openDatabase(
+      'postgres',
+      'create table nick (id char(8) primary key, n integer)',
+      'shop',
+      asOwnRole,
+    )
+    await runExternal(`insert into nick values ('ann', 0); create policy own on nick using (n > 0);
+      alter table nick enable row level security, force row level security`)
+    const shop = await startSteps({ nick: table<Row>(handle, 'nick').key('id') }, { constraints: { nick_pkey: 'taken' } })
+    expect(await shop.batch(async ({ nick }) => (await nick.get('ann')) ?? nick.upsert({ id: 'ann', n: 1 }))).toEqual(['taken'])
+  })
+
   it('refuses to change a row that was missing, if policies hide whose it is', async () => {
     const { handle, runExternal } = await openDatabase('postgres', `create table note (id text primary key, ${columns})`, 'shop', asOwnRole)
     await runExternal(
