@@ -20,8 +20,8 @@ export interface HandlerCall {
 }
 
 /**
- * Maps the error of a violation, or of a conflict with another transaction, to the call that failed. The call is stored
- * separately, because errors reach logs and callers, and must not contain the call's values.
+ * Maps the error of a refused statement, or of a conflict with another transaction, to the call that failed. The call is
+ * stored separately, because errors reach logs and callers, and must not contain the call's values.
  */
 export const failedCalls = new WeakMap<HeadraceError, HandlerCall>()
 
@@ -142,3 +142,7 @@ export function isLockedAtCommit({ code, details }: HeadraceError): boolean {
 export function isDeadlock({ code, details }: HeadraceError): boolean {
   return code === 'sql-conflict' && deadlockCodes.includes(details?.['errno'] ?? details?.['sqlState'])
 }
+
+/** Returns true if the database has refused a statement, as in a violation or an error that a trigger raises. */
+export const isRefusedStatement = (error: unknown): boolean =>
+  HeadraceError.is(error) && (error.code === 'sql-failed' || error.code === 'engine-refused')

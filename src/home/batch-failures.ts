@@ -6,7 +6,7 @@
  * statement was actually sent and the database still responds to other queries.
  */
 import type { CompiledQuery, Database } from '../databases/contract.ts'
-import { failedBegins, failedCalls, isOutOfConnections, isLockedAtCommit, violationOf } from '../databases/failure-contract.ts'
+import { failedBegins, failedCalls, isLockedAtCommit, isOutOfConnections, isRefusedStatement } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
 import { templateOf } from '../databases/sql/compiled-queries.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -205,7 +205,7 @@ export const isConflict = (error: unknown): boolean =>
 
 function recordFailedCall(error: unknown, method: keyof Database, args: readonly unknown[]): void {
   // Record only the first call for each error. Calls that were queued behind the failed call may be rejected with the same error object.
-  if (!HeadraceError.is(error) || !(isConflict(error) || violationOf(error) !== null) || failedCalls.has(error)) return
+  if (!HeadraceError.is(error) || !(isConflict(error) || isRefusedStatement(error)) || failedCalls.has(error)) return
   if (method !== 'run') failedCalls.set(error, { method, args })
   else {
     const { parts, values } = templateOf(args[0] as CompiledQuery)

@@ -154,12 +154,11 @@ export const rerunsOf = ({ reruns, violations }: AttemptState, position: number)
 /** Handles a constraint violation by a command that ran alone. Returns false if the command must be run again immediately. */
 export function handleViolation(attempt: AttemptState, command: Command, violation: Violation): boolean {
   const { position, key } = command.entry
-  const retryDecision = attempt.violations.decideRetry(command, violation)
-  if (
-    [...attempt.remainingSegments, attempt.deferred?.commands ?? []].some((waiting) =>
-      waiting.some(({ entry }) => entry.position < position),
-    )
-  ) {
+  const isEarly = [...attempt.remainingSegments, attempt.deferred?.commands ?? []].some((waiting) =>
+    waiting.some(({ entry }) => entry.position < position),
+  )
+  const retryDecision = attempt.violations.decideRetry(command, violation, isEarly)
+  if (isEarly) {
     attempt.deferred ??= { keys: new Set(), commands: [] }
     attempt.deferred.keys.add(key)
     attempt.deferred.commands.push(command)

@@ -17,7 +17,7 @@
  */
 import { type AnyCommand, reject } from '../../app/command.ts'
 import { databasesIn } from '../../app/table.ts'
-import type { Violation } from '../../databases/failure-contract.ts'
+import { isRefusedStatement, type Violation } from '../../databases/failure-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
@@ -86,8 +86,7 @@ export class ConstraintViolations {
 
   /** Returns true if the command must run once more, because the error may be a trigger's refusal of a default time. */
   suspectTime({ entry }: Command, error: unknown): boolean {
-    const isSuspect =
-      HeadraceError.is(error) && ['sql-failed', 'engine-refused'].includes(error.code) && this.#chosen.time.get(entry.position) === false
+    const isSuspect = isRefusedStatement(error) && this.#chosen.time.get(entry.position) === false
     if (isSuspect) this.#chosen.time.set(entry.position, true)
     return isSuspect
   }
@@ -135,13 +134,16 @@ export class ConstraintViolations {
     return this.#guarded.size > before
   }
 
-  /** Decides the result of a command that violated a constraint while it ran alone. Returns null if the command must run once more. */
-  decideRetry(command: Command, violation: Violation): RetryDecision | null {
+  /**
+   * Decides the result of a command that violated a constraint while it ran alone. Returns null if the command must run
+   * once more. `isEarly` is true if an earlier command has yet to run.
+   */
+  decideRetry(command: Command, violation: Violation, isEarly = false): RetryDecision | null {
     const { entry, definition } = command
     const { id, time } = this.#chosen
     const value = valueKey(violation)
-    const mayBeTime = value === null && time.get(entry.position) === false
-    const trial = mayBeTime ? null : refusedTrialOf(violation)
+    const hasChosenTime = time.get(entry.position) === false
+    const trial = hasChosenTime && value === null ? null : refusedTrialOf(violation)
     if (trial !== null) {
       this.refusedTrialsOf(entry.position).add(trial)
       return null
@@ -156,6 +158,8 @@ export class ConstraintViolations {
     const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
+    // A violation that names a value is more likely a race, so the time is its last suspect.
+    const mayBeTime = hasChosenTime && !isEarly && (value === null || isFinal)
     const suspect = id.get(entry.position) === false ? id : mayBeTime ? time : undefined
     suspect?.set(entry.position, true)
     if (!isFinal || suspect !== undefined) return null

@@ -196,6 +196,27 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal("select id from post where at >= started + interval '10 ms'")).toEqual([{ id: 1 }])
     })
 
+    it.each(['insert into seen values (new.at)', 'assert new.at = now()'])(
+      'only blames the table whose trigger fails in: %s',
+      async (statement) => {
+        const { handle } = await openDatabase(
+          engine,
+          `create table moment (at timestamptz primary key); create table seen (at timestamptz references moment);
+          create table offer (id integer, at timestamptz default now());
+          create table post (id integer, at timestamptz unique default now() check (at <= now()));
+          create function note() returns trigger language plpgsql as $$ begin
+            insert into moment values (now()) on conflict do nothing; ${statement}; return new; end $$;
+          create trigger note after insert on offer for each row execute function note()`,
+        )
+        const shop = await startSteps({ offer: table(handle, 'offer'), post: table(handle, 'post') })
+        const insertsAll: Step = ({ offer, post }) => void [offer, offer, post].map((each) => each.insert({ id: 0 }))
+        // After a violation, the commands run under a savepoint.
+        await shop.batch(({ post }) => post.insert({ id: 0, at: new Date('2999-01-01') }))
+        for (let round = 0; round < 3; round++) expect(await shop.batch(insertsAll)).toEqual([null])
+        expect(await shop.batch(...insertsOf(1, 5))).toEqual(Array(5).fill(null))
+      },
+    )
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

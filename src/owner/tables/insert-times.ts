@@ -11,6 +11,7 @@
  * which are left to the database.
  */
 import type { Row } from '../../databases/contract.ts'
+import { failedCalls } from '../../databases/failure-contract.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
 
@@ -75,7 +76,8 @@ export class InsertTimes {
     if (isGuarded)
       sent.then(
         () => (this.#wasRefused = false),
-        () => (this.#wasRefused = true),
+        // A failed statement also fails the statements after it.
+        (error) => (this.#wasRefused = (failedCalls.get(error)?.args[0] ?? schema.name) === schema.name),
       )
     return sent
   }
