@@ -39,6 +39,7 @@ import {
   raiseEpochsPart,
 } from './system-tables/statements.ts'
 import { mergeRowResults } from './methods/partial-indexes.ts'
+import { withPlainTimes } from './catalog/time-defaults.ts'
 import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
@@ -494,13 +495,15 @@ export class PostgresBranch implements Branch {
   #run(call: MethodCall): Promise<Row[] | number> {
     if (call.method === 'sql') return this.#runSql(call)
     const { table } = call
-    const columns = 'rows' in call ? Object.keys(call.rows[0] ?? {}) : [call.column]
     return this.#send(
       call.method !== 'selectIn' && call.method !== 'selectKeys',
       async () => {
         if (this.#resolving !== null) await this.#resolving
+        // Under another search path, the name may mean a table with other defaults.
+        const sent = this.#scope.hasOtherPath && !table.includes('.') ? withPlainTimes(call) : call
+        const columns = 'rows' in sent ? Object.keys(sent.rows[0] ?? {}) : [sent.column]
         const types = await this.#currentCatalog.get(this.#methods.names.table(table), columns, this.#connection, this.#deadlineMs)
-        return this.#methods.statement(call, types)
+        return this.#methods.statement(sent, types)
       },
       call,
     )

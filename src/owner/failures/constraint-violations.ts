@@ -53,6 +53,8 @@ export class ConstraintViolations {
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
+  /** By the position of a command of this batch: the rejection that it had before plain defaults, which may violate a unique key. */
+  readonly #codesBeforePlain = new Map<number, string>()
   /** By the position of a command of this batch. */
   readonly #refusedTrials = new Map<number, Set<string>>()
   /**
@@ -103,6 +105,7 @@ export class ConstraintViolations {
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
+    if (this.#codesBeforePlain.size > 0) this.#codesBeforePlain.clear()
     if (this.#refusedTrials.size > 0) this.#refusedTrials.clear()
     for (const chosen of Object.values(this.#chosen)) if (chosen.size > 0) chosen.clear()
     if (this.#guarded.size === 0) return
@@ -162,9 +165,11 @@ export class ConstraintViolations {
     const mayBeTime = hasChosenTime && !isEarly && (value === null || isFinal)
     const suspect = id.get(entry.position) === false ? id : mayBeTime ? time : undefined
     suspect?.set(entry.position, true)
+    if (suspect === time && code !== undefined) this.#codesBeforePlain.set(entry.position, code)
     if (!isFinal || suspect !== undefined) return null
-    if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
-    const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
+    const rejection = code ?? (value === null ? undefined : this.#codesBeforePlain.get(entry.position))
+    if (rejection === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
+    const outcome = outcomeOf(entry, reject(rejection), Number.POSITIVE_INFINITY)
     return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }
   }
 }

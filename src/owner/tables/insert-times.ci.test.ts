@@ -217,6 +217,57 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       },
     )
 
+    it("uses the defaults of the table that the handler's search path means", async () => {
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        `create schema acme; create table post (id integer primary key, due timestamptz default now());
+          create table acme.post (id integer primary key, due timestamptz default now() + interval '60 days')`,
+      )
+      const shop = await startSteps({ post: table<{ id: number }>(handle, 'post').key('id') })
+      const inserts: Step = async ({ post }, { databases }) => {
+        await databases.database.sql`set local search_path = acme`
+        post.insert({ id: 1 })
+        post.upsert({ id: 2 })
+      }
+      expect(await shop.alone(inserts)).toEqual([null])
+      expect(await runExternal("select id from acme.post where due > now() + interval '59 days'")).toHaveLength(2)
+    })
+
+    it('leaves a default that names an object of the user to the database', async () => {
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        `create schema acme; create sequence serial; create sequence acme.serial start 100;
+          create table post (id integer, at timestamptz default now(), no text default nextval('serial') || '/' || now())`,
+      )
+      const shop = await startSteps({ post: table(handle, 'public.post') })
+      const inserts: Step = async ({ post }, { databases }) => {
+        await databases.database.sql`set local search_path = acme`
+        for (const id of [1, 2]) post.insert({ id })
+      }
+      expect(await shop.alone(inserts)).toEqual([null])
+      expect(await runExternal(`select id from post where no not like id || '/%' union ${tiesSql('at')}`)).toEqual([])
+    })
+
+    it("keeps a view's own default behind the clock", async () => {
+      const { handle } = await openDatabase(
+        engine,
+        `create table log (id integer, at timestamptz check (at <= now()));
+          create view post as select * from log; alter view post alter at set default now()`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post') })
+      expect(await shop.batch(...insertsOf(1, 2))).toEqual([null, null])
+    })
+
+    it('rejects by a listed constraint, although the rerun with plain defaults violates another', async () => {
+      const { handle } = await openDatabase(
+        engine,
+        `create table post (at timestamptz unique default now() check (at <= now()), id integer);
+          create table paid (id integer primary key); insert into paid values (1)`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post'), paid: table(handle, 'paid') }, { constraints: { paid_pkey: 'paid' } })
+      expect(await shop.batch(({ post, paid }) => void [post, post, paid].map((each) => each.insert({ id: 1 })))).toEqual(['paid'])
+    })
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

@@ -49,6 +49,12 @@ const isPartOfRange = `exists (select from pg_range, pg_attribute a, lateral (se
   where a.attrelid = any(oids) and a.attname = c.attname
     and tree like '%resulttype ' || rngtypid || ' %' and (is_default or tree like '%:varattno ' || a.attnum || ' %'))`
 
+/** True if the default of the column `c` names an object that is not built in, except for the column's own table and type. */
+const namesUserObject = `case when adbin is not null
+  then exists (select from pg_depend where classid = 'pg_attrdef'::regclass and objid = pg_attrdef.oid and refobjid not in (attrelid, atttypid))
+  when typdefault is not null then exists (select from pg_depend where classid = 'pg_type'::regclass and objid = atttypid
+    and refobjid not in (typnamespace, typbasetype)) end`
+
 /** The type on which the domain of the column `c` is based, through any other domains. */
 const baseTypeOfDomain = `(with recursive base (id, modifier, depth) as (select c.atttypid, -1, 0
   union all select y.typbasetype, y.typtypmod, depth + 1 from base join pg_type y on y.oid = id and y.typtype = 'd')
@@ -75,6 +81,7 @@ const describeQuery = (
       'baseType', case typtype when 'd' then ${baseTypeOfDomain} end,
       'mayReplaceDefault', has_column_privilege(attrelid, attnum, 'insert') and not (atthasdef and ${sharesDefaultWithKey})
         and not (coalesce(adbin, typdefaultbin) is not null and ${isPartOfRange}),
+      'namesUserObject', ${namesUserObject},
       'isDefaultGuarded', typtype = 'd'
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),
       'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
@@ -139,6 +146,8 @@ interface TableDescription {
     /** Set for a domain. */
     readonly baseType?: string | null
     readonly mayReplaceDefault: boolean
+    /** The text of such a default depends on the search path, and needs privileges that the stored default does not. */
+    readonly namesUserObject?: boolean | null
     /** True if a domain or a policy may refuse another value than the default. */
     readonly isDefaultGuarded: boolean
     readonly labels: readonly string[]
@@ -196,7 +205,7 @@ export const tableCatalog: TableCatalog = {
       isLockable: table.isLockable,
       deferred,
       cascades: cascades ? 'parent' : null,
-      timeDefaults: timeDefaultsOf(columns, checks, sideEffects === 'has triggers' || table.rewritesWrites),
+      timeDefaults: timeDefaultsOf(columns, checks, /triggers|view/.test(sideEffects ?? '') || table.rewritesWrites),
       hasTransactionClock: true,
       sequences: new Map(columns.flatMap((column) => (column.sequence === null ? [] : [[column.name, column.sequence]]))),
     }

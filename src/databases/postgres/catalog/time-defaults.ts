@@ -6,9 +6,10 @@ import {
   guardedByChecks,
   isPlainTimestamp,
   leadUsMax,
-  type RisingTime,
+  RisingTime,
   timeDefaultOf,
 } from '../../sql/time-defaults.ts'
+import type { TableCall } from '../../sql/database-method-calls.ts'
 import type { TimeDefault } from '../../table-contract.ts'
 
 /** Matches a reading of the clock, as the server prints it. It also matches quoted text, so that no reading is found inside. */
@@ -25,6 +26,7 @@ export function timeDefaultsOf(
     readonly baseType?: string | null
     readonly defaultSql: string | null
     readonly mayReplaceDefault: boolean
+    readonly namesUserObject?: boolean | null
     readonly isDefaultGuarded: boolean
   }[],
   checks: readonly string[],
@@ -33,7 +35,7 @@ export function timeDefaultsOf(
   if (columns.some((each) => !each.mayReplaceDefault && withPlaceholders(each.defaultSql ?? '').includes(clockPlaceholder))) return []
   const defaults = columns.flatMap(({ name, defaultSql, isDefaultGuarded, ...column }) => {
     const type = column.baseType ?? column.type
-    if (defaultSql === null || type === 'date') return []
+    if (defaultSql === null || type === 'date' || column.namesUserObject === true) return []
     const sql = withPlaceholders(defaultSql)
     // `clock_timestamp()` rises by itself, and may be finer than the row's time.
     return defaultSql.includes('clock_timestamp()') && !isPlainTimestamp(type, sql)
@@ -43,6 +45,15 @@ export function timeDefaultsOf(
   const hasRunningClock = (column: string): boolean =>
     columns.some(({ name, defaultSql }) => name === column && /\b(clock|statement)_timestamp\(/.test(defaultSql ?? ''))
   return guardedByChecks(defaults, checks, hasTriggers, hasRunningClock)
+}
+
+/** Leaves the default times of a call's rows to the database. */
+export function withPlainTimes(call: TableCall): TableCall {
+  if (call.method !== 'insertMany' && call.method !== 'upsertMany') return call
+  const rows = call.rows.map((row) => Object.fromEntries(Object.entries(row).filter(([, value]) => !(value instanceof RisingTime))))
+  if (call.method === 'insertMany') return { ...call, rows }
+  const isDropped = (column: string): boolean => call.rows[0]?.[column] instanceof RisingTime
+  return { ...call, rows, options: { ...call.options, insertOnly: call.options.insertOnly?.filter((column) => !isDropped(column)) } }
 }
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */

@@ -85,6 +85,11 @@ export class CommandScope {
     return this.#unreported === 0 && (this.resolution === null || this.resolution.parserSettings === this.#usual?.parserSettings)
   }
 
+  /** True if the app's SQL has changed the search path of the scope. */
+  get hasOtherPath(): boolean {
+    return this.resolution !== null && this.resolution.schemas !== this.#usual?.schemas
+  }
+
   /** See `Batch.searchPathsOf`. */
   searchPathsOf(table: string): string[] {
     const paths = [...(this.#pathsByTable.get(table) ?? [])]
