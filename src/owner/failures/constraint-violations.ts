@@ -7,8 +7,8 @@
  *   a command ahead of the command that creates its parent row.
  * - On a database server, the command is first run once more. Another program may have written between the command's
  *   read and its write, and the handler may then decide differently.
- * - A check or a trigger may refuse a default time that Headrace has chosen (owner/tables/insert-times.ts). On every database, the
- *   command then runs once more with the plain default.
+ * - A check or a trigger may refuse a default time that Headrace has chosen (owner/tables/insert-times.ts). On every
+ *   database, the command then runs once more with the plain default.
  * - A refused trial (owner/tables/missing-rows.ts) is no violation. The command runs again, unbatched.
  * - `load`, `save` and table commands run without a savepoint until a write is refused. After a refusal, commands with
  *   that name are *guarded* for several batches: they run under a savepoint, and a refused group is rerun in smaller

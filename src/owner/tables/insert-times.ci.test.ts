@@ -268,6 +268,20 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await shop.batch(({ post, paid }) => void [post, post, paid].map((each) => each.insert({ id: 1 })))).toEqual(['paid'])
     })
 
+    it.each([
+      'grant insert (id) on post to pg_monitor',
+      `grant all on post to pg_monitor; alter table post enable row level security;
+        create function is_past(post) returns boolean language sql as 'select $1.at <= now()'; create policy past on post using (is_past(post))`,
+    ])("accepts the rows of a handler's own role after: %s", async (statements) => {
+      const { handle } = await openDatabase(engine, `create table post (id integer, at timestamptz default now()); ${statements}`)
+      const shop = await startSteps({ post: table(handle, 'post') })
+      const inserts: Step = async ({ post }, { databases }) => {
+        await databases.database.sql`set local role pg_monitor`
+        post.insert({ id: 1 })
+      }
+      expect(await shop.alone(inserts)).toEqual([null])
+    })
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

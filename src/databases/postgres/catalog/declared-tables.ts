@@ -83,6 +83,8 @@ const describeQuery = (
         and not (coalesce(adbin, typdefaultbin) is not null and ${isPartOfRange}),
       'namesUserObject', ${namesUserObject},
       'isDefaultGuarded', typtype = 'd'
+        or exists (select from pg_attribute a where a.attrelid = t.oid and a.attacl is not null)
+        or exists (select from pg_policy where polrelid = t.oid and concat(polqual, polwithcheck) like '%:varattno 0 %')
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),
       'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
       'isExact', not exists (select from pg_collation where not collisdeterministic and oid = any(attcollation
@@ -148,7 +150,7 @@ interface TableDescription {
     readonly mayReplaceDefault: boolean
     /** The text of such a default depends on the search path, and needs privileges that the stored default does not. */
     readonly namesUserObject?: boolean | null
-    /** True if a domain or a policy may refuse another value than the default. */
+    /** True if a domain, a policy, or the column privileges of a handler's role may refuse another value than the default. */
     readonly isDefaultGuarded: boolean
     readonly labels: readonly string[]
     /** False if the column, or a unique index on it, may treat different strings as equal. */
