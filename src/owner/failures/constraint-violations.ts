@@ -43,6 +43,9 @@ const searchedCommandsMax = 64
  */
 const idRacesMax = 16
 
+/** Returns true if the refused value contains a time of day, or a number that may count from 1970. */
+const namesTime = ({ value }: Violation): boolean => /\d\d:\d\d:\d\d|\d{10}/.test(value ?? '')
+
 type ChosenValue = 'time' | 'id'
 
 export class ConstraintViolations {
@@ -53,7 +56,7 @@ export class ConstraintViolations {
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
-  /** By the position of a command of this batch: the rejection that it had before plain defaults, which may violate a unique key. */
+  /** By the position of a command of this batch: the rejection that it had before plain defaults, which may repeat a time in a key. */
   readonly #codesBeforePlain = new Map<number, string>()
   /** By the position of a command of this batch. */
   readonly #refusedTrials = new Map<number, Set<string>>()
@@ -162,12 +165,13 @@ export class ConstraintViolations {
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
     // A violation that names a value is more likely a race, so the time is its last suspect.
-    const mayBeTime = hasChosenTime && !isEarly && (value === null || isFinal)
+    const mayBeTime = hasChosenTime && !isEarly && (value === null || (isFinal && namesTime(violation)))
     const suspect = id.get(entry.position) === false ? id : mayBeTime ? time : undefined
     suspect?.set(entry.position, true)
     if (suspect === time && code !== undefined) this.#codesBeforePlain.set(entry.position, code)
     if (!isFinal || suspect !== undefined) return null
-    const rejection = code ?? (value === null ? undefined : this.#codesBeforePlain.get(entry.position))
+    const mayRepeatTime = namesTime(violation) || violation.error.message.includes('UNIQUE constraint')
+    const rejection = (mayRepeatTime ? this.#codesBeforePlain.get(entry.position) : undefined) ?? code
     if (rejection === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
     const outcome = outcomeOf(entry, reject(rejection), Number.POSITIVE_INFINITY)
     return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }

@@ -258,16 +258,6 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await shop.batch(...insertsOf(1, 2))).toEqual([null, null])
     })
 
-    it('rejects by a listed constraint, although the rerun with plain defaults violates another', async () => {
-      const { handle } = await openDatabase(
-        engine,
-        `create table post (at timestamptz unique default now() check (at <= now()), id integer);
-          create table paid (id integer primary key); insert into paid values (1)`,
-      )
-      const shop = await startSteps({ post: table(handle, 'post'), paid: table(handle, 'paid') }, { constraints: { paid_pkey: 'paid' } })
-      expect(await shop.batch(({ post, paid }) => void [post, post, paid].map((each) => each.insert({ id: 1 })))).toEqual(['paid'])
-    })
-
     it.each([
       'grant insert (id) on post to pg_monitor',
       `grant all on post to pg_monitor; alter table post enable row level security;

@@ -65,6 +65,13 @@ const nowTextSql: Record<Engine, string> = {
   sqlite: clockSql.sqlite,
 }
 
+/** The names of the unique keys on `post.at` and `paid.id`. */
+const uniqueNames: Record<Engine, readonly [string, string]> = {
+  postgres: ['post_at_key', 'paid_once'],
+  mariadb: ['at', 'paid_once'],
+  sqlite: ['post.at', 'paid.id'],
+}
+
 /** Returns commands that each insert one row into `post`. */
 export const insertsOf = (firstId: number, count: number): Step[] =>
   Array.from({ length: count }, (_, index) => (tables) => tables.post.insert({ id: firstId + index }))
@@ -205,6 +212,32 @@ export function insertTimesOn(engine: Engine): void {
     const insertsMany: Step = (tables) => void insertsOf(1, 90).map((step) => step(tables, null))
     await shop.batch(insertsMany)
     expect(await runExternal('select distinct at from post where id is not null')).toHaveLength(90)
+  })
+
+  it.each([
+    ['post', 'invalid'],
+    ['tag', 'invalid'],
+    ['paid', 'other'],
+  ])('reports the violation in %s, although plain defaults would repeat a time', async (name, code) => {
+    const { handle } = await openDatabase(
+      engine,
+      `create table post (id integer, at ${spellings[engine][0]} unique, constraint positive check (id > 0 and at > '2000-01-01'));
+        create table tag (id integer, constraint natural_id check (id > 0));
+        create table paid (id integer, constraint paid_once unique (id)); insert into paid values (0)`,
+    )
+    const tables = Object.fromEntries(['post', 'tag', 'paid'].map((each) => [each, table(handle, each)]))
+    const constraints = {
+      positive: 'invalid',
+      natural_id: 'invalid',
+      [uniqueNames[engine][0]]: 'repeated',
+      [uniqueNames[engine][1]]: 'other',
+    }
+    const shop = await startSteps(tables, { constraints })
+    const step: Step = (tables) => {
+      for (let id = 1; id < 30; id++) tables.post.insert({ id })
+      tables[name].insert({ id: 0 })
+    }
+    expect(await shop.batch(step)).toEqual([code])
   })
 
   it('never lets the default times fall, or run more than 100 ms ahead of the clock', async () => {
