@@ -190,9 +190,9 @@ async function applyPart(
       const cause = isInstance(error, HandlerFailed) ? error.error : error
       if (ready.length === 1) {
         const onlyCommand = ready[0] as Command
-        if (violation === null && context.violations.suspectTime(onlyCommand, cause)) continue
-        const retryDecision =
-          violation === null ? decideRetry(onlyCommand, cause, limits) : context.violations.decideRetry(onlyCommand, violation)
+        const decide = () => decideRetry(onlyCommand, cause, limits)
+        if (violation === null && context.violations.suspectTime(onlyCommand, cause, decide)) continue
+        const retryDecision = violation === null ? decide() : context.violations.decideRetry(onlyCommand, violation)
         if (retryDecision === null) continue
         failed = [...failed, retryDecision]
         remaining = withoutFailed(remaining, [retryDecision])

@@ -75,11 +75,13 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       const violation = violationOf(batch.failure)
       if (violation !== null && readsSnapshot(command)) throw error
       const mustWait = error === runLater || isRowLocked(batch.failure)
-      const mustRerun = !mustWait && (error === runAgain || (violation === null && attempt.violations.suspectTime(command, batch.failure)))
+      const decide = () => decideRetry(command, error, limits)
+      const mustRerun =
+        !mustWait && (error === runAgain || (violation === null && attempt.violations.suspectTime(command, batch.failure, decide)))
       await batch.rollbackToSavepoint()
       discardResult(attempt, command)
       if (mustRerun) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
-      else if (violation === null) recordFailure(attempt, mustWait ? postpone(command, limits) : decideRetry(command, error, limits))
+      else if (violation === null) recordFailure(attempt, mustWait ? postpone(command, limits) : decide())
       else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
     }
     attempt.costs.charge([command])

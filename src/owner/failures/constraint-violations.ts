@@ -8,7 +8,7 @@
  * - On a database server, the command is first run once more. Another program may have written between the command's
  *   read and its write, and the handler may then decide differently.
  * - A check or a trigger may refuse a default time that Headrace has chosen (owner/tables/insert-times.ts). On every
- *   database, the command then runs once more with the plain default.
+ *   database, the command then runs once more with the plain default. If that repeats a time in a key, the first failure counts.
  * - A refused trial (owner/tables/missing-rows.ts) is no violation. The command runs again, unbatched.
  * - `load`, `save` and table commands run without a savepoint until a write is refused. After a refusal, commands with
  *   that name are *guarded* for several batches: they run under a savepoint, and a refused group is rerun in smaller
@@ -24,6 +24,7 @@ import type { Command } from '../command.ts'
 import { toDeadLetter, type RetryDecision } from './retry-policy.ts'
 import { outcomeOf } from '../outcome.ts'
 import { refusedTrialOf } from '../tables/doubts.ts'
+import { namesTime, repeatedTimes } from '../tables/insert-times.ts'
 
 /**
  * The number of batches for which a command keeps running under a savepoint after a failure. This many savepoints cost
@@ -43,9 +44,6 @@ const searchedCommandsMax = 64
  */
 const idRacesMax = 16
 
-/** Returns true if the refused value contains a time of day, or a number that may count from 1970. */
-const namesTime = ({ value }: Violation): boolean => /\d\d:\d\d:\d\d|\d{10}/.test(value ?? '')
-
 type ChosenValue = 'time' | 'id'
 
 export class ConstraintViolations {
@@ -56,8 +54,8 @@ export class ConstraintViolations {
   /** The number of times that a database refused each command's data in this batch while the command ran alone. */
   readonly #refusals = new Map<Command, number>()
   readonly #savedAlone = new Set<string>()
-  /** By the position of a command of this batch: the rejection that it had before plain defaults, which may repeat a time in a key. */
-  readonly #codesBeforePlain = new Map<number, string>()
+  /** By the position of a command of this batch: how it would have failed without a rerun with plain defaults. */
+  readonly #beforePlain = new Map<number, () => RetryDecision>()
   /** By the position of a command of this batch. */
   readonly #refusedTrials = new Map<number, Set<string>>()
   /**
@@ -90,10 +88,11 @@ export class ConstraintViolations {
   }
 
   /** Returns true if the command must run once more, because the error may be a trigger's refusal of a default time. */
-  suspectTime({ entry }: Command, error: unknown): boolean {
-    const isSuspect = isRefusedStatement(error) && this.#chosen.time.get(entry.position) === false
-    if (isSuspect) this.#chosen.time.set(entry.position, true)
-    return isSuspect
+  suspectTime({ entry }: Command, error: unknown, decide: () => RetryDecision): boolean {
+    if (!isRefusedStatement(error) || this.#chosen.time.get(entry.position) !== false) return false
+    this.#chosen.time.set(entry.position, true)
+    this.#beforePlain.set(entry.position, decide)
+    return true
   }
 
   refusedTrialsOf(position: number): Set<string> {
@@ -108,7 +107,7 @@ export class ConstraintViolations {
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
-    if (this.#codesBeforePlain.size > 0) this.#codesBeforePlain.clear()
+    if (this.#beforePlain.size > 0) this.#beforePlain.clear()
     if (this.#refusedTrials.size > 0) this.#refusedTrials.clear()
     for (const chosen of Object.values(this.#chosen)) if (chosen.size > 0) chosen.clear()
     if (this.#guarded.size === 0) return
@@ -166,15 +165,17 @@ export class ConstraintViolations {
     this.guard([command], violation)
     // A violation that names a value is more likely a race, so the time is its last suspect.
     const mayBeTime = hasChosenTime && !isEarly && (value === null || (isFinal && namesTime(violation)))
-    const suspect = id.get(entry.position) === false ? id : mayBeTime ? time : undefined
-    suspect?.set(entry.position, true)
-    if (suspect === time && code !== undefined) this.#codesBeforePlain.set(entry.position, code)
-    if (!isFinal || suspect !== undefined) return null
-    const mayRepeatTime = namesTime(violation) || violation.error.message.includes('UNIQUE constraint')
-    const rejection = (mayRepeatTime ? this.#codesBeforePlain.get(entry.position) : undefined) ?? code
-    if (rejection === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
-    const outcome = outcomeOf(entry, reject(rejection), Number.POSITIVE_INFINITY)
-    return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }
+    if (id.get(entry.position) === false) {
+      id.set(entry.position, true)
+      return null
+    }
+    const decide = (): RetryDecision => {
+      if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
+      const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
+      return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }
+    }
+    if ((mayBeTime && this.suspectTime(command, violation.error, decide)) || !isFinal) return null
+    return ((repeatedTimes.has(violation.error) ? this.#beforePlain.get(entry.position) : undefined) ?? decide)()
   }
 }
 

@@ -272,6 +272,24 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await shop.alone(inserts)).toEqual([null])
     })
 
+    it("reports a trigger's error, and a duplicate after a refused time, whatever the plain defaults violate", async () => {
+      const { handle } = await openDatabase(
+        engine,
+        `create table post (id integer, at timestamptz unique default now() check (at <= now())); create table paid (id integer);
+          create function refuse() returns trigger language plpgsql as $$ begin raise 'no credit'; end $$;
+          create trigger refuse before insert on paid for each row execute function refuse();
+          create table log (id integer, at timestamptz default now() constraint early check (at = now()));
+          create table slot (at timestamptz primary key); insert into slot values ('2030-01-01Z')`,
+      )
+      const tables = Object.fromEntries(['post', 'paid', 'log', 'slot'].map((name) => [name, table(handle, name)]))
+      const shop = await startSteps(tables, { constraints: { post_at_key: 'repeated', early: 'early', slot_pkey: 'taken' } })
+      const pays: Step = ({ post, paid }) => void [post, post, paid].map((each) => each.insert({ id: 1 }))
+      expect(await shop.batch(pays)).toEqual([expect.stringContaining('no credit')])
+      const books: Step = ({ log, slot }) =>
+        void [log.insert({ id: 1 }), log.insert({ id: 2 }), slot.insert({ at: new Date('2030-01-01Z') })]
+      expect(await shop.batch(books)).toEqual(['taken'])
+    })
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

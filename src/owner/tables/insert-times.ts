@@ -11,9 +11,11 @@
  * which are left to the database.
  */
 import type { Row } from '../../databases/contract.ts'
-import { failedCalls } from '../../databases/failure-contract.ts'
+import { failedCalls, type Violation, violationOf } from '../../databases/failure-contract.ts'
+import { mentionedIn } from '../../databases/sql/table-schema.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
+import type { HeadraceError } from '../../std/errors/errors.ts'
 
 /** The lag for each later command of the batch. It is at least one step. */
 const commandLagUs = 10
@@ -28,6 +30,25 @@ const refusalWindowMs = 10_000
 function stepOf({ timeDefaults = [] }: TableSchema): number {
   const steps = timeDefaults.map(({ stepUs }) => stepUs)
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
+}
+
+/** Returns true if the refused value contains a time of day, or a number that may count from 1970. */
+export const namesTime = ({ value }: Violation): boolean => /\d\d:\d\d:\d\d|\d{10}[\d.]{3}/.test(value ?? '')
+
+/** The errors of plain defaults that have repeated a time in a key. */
+export const repeatedTimes = new WeakSet<object>()
+
+/** A failed statement also fails the statements after it. */
+const isAbout = ({ name }: TableSchema, error: HeadraceError): boolean => (failedCalls.get(error)?.args[0] ?? name) === name
+
+function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefault[], error: unknown): void {
+  const violation = violationOf(error)
+  if (violation === null || !isAbout(schema, violation.error)) return
+  // SQLite names the columns instead of their values.
+  const isNamed = violation.error.message.includes('UNIQUE constraint')
+    ? (column: string) => violation.names.some((name) => mentionedIn([name])(schema.name) && mentionedIn([name])(column))
+    : () => namesTime(violation)
+  if (omitted.some(({ column }) => schema.columns.get(column)?.isRelated === true && isNamed(column))) repeatedTimes.add(violation.error)
 }
 
 /** The state of one table, which lasts as long as the owner. */
@@ -69,15 +90,17 @@ export class InsertTimes {
     if (isGuarded && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)) {
       if (this.isRerun) this.#rerunHasRows = true
       else this.#hasPlainRows = true
-      return schema.hasTransactionClock === true || rows.length === 1 ? send(rows, []) : Promise.all(rows.map((row) => send([row], [])))
+      const isOneStatement = schema.hasTransactionClock === true || rows.length === 1
+      const sent = isOneStatement ? send(rows, []) : Promise.all(rows.map((row) => send([row], [])))
+      sent.catch((error: unknown) => recordIfRepeated(schema, omitted, error))
+      return sent
     }
     const filled = omitted.map(({ column }) => column)
     const sent = send(this.#fill(schema, omitted, rows), filled)
     if (isGuarded)
       sent.then(
         () => (this.#wasRefused = false),
-        // A failed statement also fails the statements after it.
-        (error) => (this.#wasRefused = (failedCalls.get(error)?.args[0] ?? schema.name) === schema.name),
+        (error) => (this.#wasRefused = isAbout(schema, error)),
       )
     return sent
   }
