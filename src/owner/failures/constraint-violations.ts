@@ -148,7 +148,7 @@ export class ConstraintViolations {
     const { id, time } = this.#chosen
     const value = valueKey(violation)
     const hasChosenTime = time.get(entry.position) === false
-    const trial = hasChosenTime && value === null ? null : refusedTrialOf(violation)
+    const trial = isEarly || (hasChosenTime && value === null) ? null : refusedTrialOf(violation)
     if (trial !== null) {
       this.refusedTrialsOf(entry.position).add(trial)
       return null

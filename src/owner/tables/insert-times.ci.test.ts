@@ -290,6 +290,19 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await shop.batch(books)).toEqual(['taken'])
     })
 
+    it.each([
+      'alter table post add unique (at), enable row level security, force row level security; create policy any_row on post using (at <= now())',
+      `create table history (at timestamptz primary key);
+        create function note() returns trigger language plpgsql as $$ begin insert into history values (new.at); return new; end $$;
+        create trigger note after insert on post for each row execute function note()`,
+    ])('keeps a rejection although plain defaults repeat a time, after: %s', async (statements) => {
+      const schema =
+        'create table post (id integer, at timestamptz default now()); create table tag (id integer constraint named check (id > 1))'
+      const { handle } = await openDatabase(engine, `${schema}; ${statements}`, 'shop', asOwnRole)
+      const shop = await startSteps({ post: table(handle, 'post'), tag: table(handle, 'tag') }, { constraints: { named: 'invalid' } })
+      expect(await shop.batch(({ post, tag }) => void [post, post, tag].map((each) => each.insert({ id: 1 })))).toEqual(['invalid'])
+    })
+
     it('returns to the clock after a batch whose writes were sent with the commit', async () => {
       const { handle, runExternal } = await openDatabase(engine, 'create table post (id integer, at timestamptz(3) default now())')
       const insert = command('insert', {

@@ -43,12 +43,17 @@ const isAbout = ({ name }: TableSchema, error: HeadraceError): boolean => (faile
 
 function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefault[], error: unknown): void {
   const violation = violationOf(error)
-  if (violation === null || !isAbout(schema, violation.error)) return
-  // SQLite names the columns instead of their values.
-  const isNamed = violation.error.message.includes('UNIQUE constraint')
-    ? (column: string) => violation.names.some((name) => mentionedIn([name])(schema.name) && mentionedIn([name])(column))
-    : () => namesTime(violation)
-  if (omitted.some(({ column }) => schema.columns.get(column)?.isRelated === true && isNamed(column))) repeatedTimes.add(violation.error)
+  if (violation !== null && isAbout(schema, violation.error) && omitted.some(({ column }) => mayRepeat(schema, column, violation)))
+    repeatedTimes.add(violation.error)
+}
+
+/** A trigger may copy the time into the key of another table. SQLite names columns instead of values, and a policy hides both. */
+function mayRepeat({ name, columns, sideEffects }: TableSchema, column: string, violation: Violation): boolean {
+  const { error, names, value } = violation
+  const isInKey = columns.get(column)?.isRelated === true
+  if (value !== null) return (isInKey || sideEffects !== null) && namesTime(violation)
+  if (!error.message.includes('UNIQUE constraint')) return isInKey && error.details?.['sqlState'] === '23505'
+  return mentionedIn(names)(name) ? mentionedIn(names)(column) : sideEffects !== null
 }
 
 /** The state of one table, which lasts as long as the owner. */

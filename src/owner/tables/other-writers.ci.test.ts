@@ -1,14 +1,15 @@
 /** Tests commands that declare `tables` against another program, which commits at the worst moment. */
 import pg from 'pg'
 import { describe, expect, it, vi } from 'vitest'
+import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { afterTest } from '../../../test/support/apps.ts'
+import { afterTest, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import type { Database, InternalSelectOptions } from '../../databases/contract.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, table } from '../../index.ts'
+import { accept, command, defineApp, table } from '../../index.ts'
 
 type Row = { id: string; n: number; tag: string }
 
@@ -619,6 +620,36 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       return accept([(await parted.get('a')).n, (await guarded.get('mine')).n, await guarded.get('theirs')])
     }
     expect([await shop.alone(step), await runExternal('select from plain')]).toEqual([[[2, 0, null]], []])
+  })
+
+  it('upserts a missing child under its own search path, although the batch runs it before the insert of its parent', async () => {
+    const { handle, runExternal } = await openDatabase(
+      'postgres',
+      'create schema acme; create table parent (id text primary key); create table child (id text primary key references parent, n integer)',
+    )
+    const tables = { parent: table<Row>(handle, 'parent').key('id'), child: table<Row>(handle, 'child').key('id') }
+    const common = { input: z.string(), tables, retries: 0 }
+    const createParent = command('parent', {
+      ...common,
+      key: () => 'parent',
+      run({ input: id, tables: { parent } }) {
+        parent.insert({ id } as Row)
+        return accept()
+      },
+    })
+    const createChild = command('child', {
+      ...common,
+      key: (id) => id,
+      databases: { shop: handle },
+      async run({ input: id, tables: { child }, databases: { shop } }) {
+        await shop.sql`set local search_path = acme, public`
+        if (id !== 'none' && (await child.get(id)) === null) child.upsert({ id, n: 1 })
+        return accept()
+      },
+    })
+    const app = await startForTest(defineApp({ name: 'early', commands: [createParent, createChild], dataDir: temporaryFolder() }))
+    await Promise.all([app.submit(createChild, 'none'), app.submit(createParent, 'a'), app.submit(createChild, 'a')])
+    expect(await runExternal('select id from child')).toEqual([{ id: 'a' }])
   })
 
   it('reports the duplicate key of a row that a policy hides, even if only the database can compare the key', async () => {
