@@ -60,7 +60,10 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       }
       const { handle, runExternal } = await openDatabase(engine, 'create table other (id integer)')
       for (const statement of schemas[engine].split(/;\n/)) await runExternal(statement)
-      const shop = await startSteps({ post: table(handle, 'post', { triggersSet: [] }) })
+      await runExternal('alter table post add isbn varchar(13), add constraint one_isbn unique (isbn)')
+      const shop = await startSteps({ post: table(handle, 'post', { triggersSet: [] }) }, { constraints: { one_isbn: 'taken' } })
+      const insertsTwice: Step = ({ post }) => void [1, 2].map((id) => post.insert({ id, isbn: '9780000000002' }))
+      expect(await shop.batch(insertsTwice)).toEqual(['taken'])
       const insertsTwo: Step = ({ post }) => void [post.insert({ id: 1 }), post.insert({ id: 2 })]
       expect(await shop.batch(insertsTwo)).toEqual([null])
       await sleep(5)

@@ -71,3 +71,11 @@ it('sends a statement for each row once three commands have needed the plain def
   await times.write(schema, [{ id: 4 }, { id: 5 }], refuseTimes)
   expect(sent).toEqual([1, 2, 3, 4, 5].map((id) => [{ id }]))
 })
+
+it('keeps the bytes of a default that joins a time with random bytes', async () => {
+  const uid = "unhex(printf('%012x', unixepoch('subsec') * 1000)) || randomblob(10)"
+  const { handle, runExternal } = await openDatabase('sqlite', `create table post (id integer, uid blob default (${uid}))`)
+  const shop = await startSteps({ post: table(handle, 'post') })
+  await shop.batch(({ post }) => post.insert({ id: 1 }))
+  expect(await runExternal('select length(cast(uid as blob)) as bytes from post')).toEqual([{ bytes: 16 }])
+})

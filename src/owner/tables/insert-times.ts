@@ -16,6 +16,7 @@ import { mentionedIn } from '../../databases/sql/table-schema.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
+import { textFieldOf } from '../../std/errors/thrown-values.ts'
 
 /** The lag for each later command of the batch. It is at least one step. */
 const commandLagUs = 10
@@ -51,7 +52,8 @@ function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefault[], 
 function mayRepeat({ name, columns, sideEffects }: TableSchema, column: string, violation: Violation): boolean {
   const { error, names, value } = violation
   const isInKey = columns.get(column)?.isRelated === true
-  if (value !== null) return (isInKey || sideEffects !== null) && namesTime(violation)
+  const isOtherTable = ![name.split('.').at(-1), ''].includes(textFieldOf(error.cause, 'table'))
+  if (value !== null) return (isInKey && namesTime(violation)) || (isOtherTable && /:\d\d\.\d/.test(value))
   if (!error.message.includes('UNIQUE constraint')) return isInKey && error.details?.['sqlState'] === '23505'
   return mentionedIn(names)(name) ? mentionedIn(names)(column) : sideEffects !== null
 }

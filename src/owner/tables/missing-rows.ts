@@ -48,10 +48,14 @@ export const asInsert = ({ shape, values, id }: Write): Write => ({
 
 /**
  * True if the database may round the key or a trigger may change it, so that an upsert meets a row that a read has missed.
- * Under row-level security, that row is more likely hidden, and the handler expects a duplicate key.
+ * Under row-level security, that row is more likely hidden, and the handler expects a duplicate key. PostgreSQL
+ * refuses any upsert with a rule, or without the privilege to update.
  */
 const mayChangeKey = ({ id, shape: { table, sideEffectFallback } }: Write): boolean =>
-  table.schema.hidesRows !== true && (id === null || sideEffectFallback !== null)
+  table.schema.hidesRows !== true &&
+  table.schema.rewritesWrites !== true &&
+  table.schema.isLockable !== false &&
+  (id === null || sideEffectFallback !== null)
 
 /** Decides whether the upsert of a row that is not locked is sent as a trial. */
 type IsTrial = (table: BoundTable, name: string, wasMissing: boolean) => boolean

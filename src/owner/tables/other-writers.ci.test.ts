@@ -652,6 +652,16 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await runExternal('select id from child')).toEqual([{ id: 'a' }])
   })
 
+  it("reports the violation of a missing row's upsert on a table with a rule", async () => {
+    const { handle } = await openDatabase(
+      'postgres',
+      `create table nick (id text primary key, n integer unique); insert into nick values ('ann', 1);
+        create rule noted as on update to nick do also notify changed`,
+    )
+    const shop = await startSteps({ nick: table<Row>(handle, 'nick').key('id') }, { constraints: { nick_n_key: 'taken' } })
+    expect(await shop.batch(async ({ nick }) => (await nick.get('bob')) ?? nick.upsert({ id: 'bob', n: 1 }))).toEqual(['taken'])
+  })
+
   it('reports the duplicate key of a row that a policy hides, even if only the database can compare the key', async () => {
     const { handle, runExternal } = await openDatabase(
       'postgres',

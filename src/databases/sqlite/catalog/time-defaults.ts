@@ -11,8 +11,11 @@ import type { PackedRows } from '../methods/flattened-row-values.ts'
 const quotedOrClock =
   /'[^']*'|"[^"]*"|\b((?:date|time|datetime|unixepoch|julianday)\s*\(|strftime\s*\((?:'[^']*'|[^'(),])+(?:,|(?=\))))\s*(?:'now'|\('now'\)|(?=\)|('subsec)))/gi
 
+/** Bytes that are joined with `||` become text, which would not survive its way through a string. */
+const makesBytes = /\b(unhex|randomblob|zeroblob|char)\s*\(|\bx'|\bblob\b/i
+
 export function timeDefaultsOf(name: string, defaultSql: string | null): TimeDefault[] {
-  if (defaultSql === null || !/%[fJ]|subsec|julianday/i.test(defaultSql)) return []
+  if (defaultSql === null || !/%[fJ]|subsec|julianday/i.test(defaultSql) || makesBytes.test(defaultSql)) return []
   const sql = defaultSql.replace(quotedOrClock, (quoted, start: string | undefined, modifier: string | undefined) =>
     start === undefined ? quoted : `${start}${/[(,]$/.test(start) ? '' : ', '}${clockPlaceholder}${modifier === undefined ? '' : ', '}`,
   )
