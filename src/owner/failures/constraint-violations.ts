@@ -24,7 +24,7 @@ import type { Command } from '../command.ts'
 import { toDeadLetter, type RetryDecision } from './retry-policy.ts'
 import { outcomeOf } from '../outcome.ts'
 import { refusedTrialOf } from '../tables/doubts.ts'
-import { namesTime, repeatedTimes } from '../tables/insert-times.ts'
+import { namesTime, repeatedTimes } from '../tables/repeated-times.ts'
 
 /**
  * The number of batches for which a command keeps running under a savepoint after a failure. This many savepoints cost

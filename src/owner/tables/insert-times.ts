@@ -6,17 +6,14 @@
  * segment has used. That limit is the floor of the next segment. So times keep rising if a column with milliseconds has
  * run ahead of the clock, and return to the clock afterwards.
  *
- * Guarded times must not pass the clock. They start behind it, by a *lag* that leaves
- * room for the rest of the batch. If the database refuses such a time, the command runs again with *plain* defaults,
- * which are left to the database.
+ * Guarded times must not pass the clock. They start behind it, by a *lag* that leaves room for the rest of the
+ * batch. If the database refuses such a time, the command runs again with *plain* defaults, which are left to the
+ * database.
  */
 import type { Row } from '../../databases/contract.ts'
-import { failedCalls, type Violation, violationOf } from '../../databases/failure-contract.ts'
-import { mentionedIn } from '../../databases/sql/table-schema.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
-import type { HeadraceError } from '../../std/errors/errors.ts'
-import { textFieldOf } from '../../std/errors/thrown-values.ts'
+import { isAbout, recordIfRepeated } from './repeated-times.ts'
 
 /** The lag for each later command of the batch. It is at least one step. */
 const commandLagUs = 10
@@ -31,31 +28,6 @@ const refusalWindowMs = 10_000
 function stepOf({ timeDefaults = [] }: TableSchema): number {
   const steps = timeDefaults.map(({ stepUs }) => stepUs)
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
-}
-
-/** Returns true if the refused value contains a time of day, or a number that may count from 1970. */
-export const namesTime = ({ value }: Violation): boolean => /\d\d:\d\d:\d\d|\d{10}[\d.]{3}/.test(value ?? '')
-
-/** The errors of plain defaults that have repeated a time in a key. */
-export const repeatedTimes = new WeakSet<object>()
-
-/** A failed statement also fails the statements after it. */
-const isAbout = ({ name }: TableSchema, error: HeadraceError): boolean => (failedCalls.get(error)?.args[0] ?? name) === name
-
-function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefault[], error: unknown): void {
-  const violation = violationOf(error)
-  if (violation !== null && isAbout(schema, violation.error) && omitted.some(({ column }) => mayRepeat(schema, column, violation)))
-    repeatedTimes.add(violation.error)
-}
-
-/** A trigger may copy the time into the key of another table. SQLite names columns instead of values, and a policy hides both. */
-function mayRepeat({ name, columns, sideEffects }: TableSchema, column: string, violation: Violation): boolean {
-  const { error, names, value } = violation
-  const isInKey = columns.get(column)?.isRelated === true
-  const isOtherTable = ![name.split('.').at(-1), ''].includes(textFieldOf(error.cause, 'table'))
-  if (value !== null) return (isInKey && namesTime(violation)) || (isOtherTable && /:\d\d\.\d/.test(value))
-  if (!error.message.includes('UNIQUE constraint')) return isInKey && error.details?.['sqlState'] === '23505'
-  return mentionedIn(names)(name) ? mentionedIn(names)(column) : sideEffects !== null
 }
 
 /** The state of one table, which lasts as long as the owner. */
