@@ -56,7 +56,7 @@ export class ConstraintViolations {
   readonly #savedAlone = new Set<string>()
   /** By the position of a command of this batch: how it would have failed without a rerun with plain defaults. */
   readonly #beforePlain = new Map<number, () => RetryDecision>()
-  /** By the position of a command of this batch. */
+  /** By the position of a command of this batch: the results of `refusedTrialOf`. */
   readonly #refusedTrials = new Map<number, Set<string>>()
   /**
    * By the position of a command of this batch: the values that Headrace may have chosen for it, and whether the database
@@ -163,8 +163,6 @@ export class ConstraintViolations {
     const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
     this.guard([command], violation)
-    // A violation that names a value is more likely a race, so the time is its last suspect.
-    const mayBeTime = hasChosenTime && !isEarly && (value === null || (isFinal && namesTime(violation)))
     if (id.get(entry.position) === false) {
       id.set(entry.position, true)
       return null
@@ -174,8 +172,12 @@ export class ConstraintViolations {
       const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
       return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }
     }
-    if ((mayBeTime && this.suspectTime(command, violation.error, decide)) || !isFinal) return null
-    return ((repeatedTimes.has(violation.error) ? this.#beforePlain.get(entry.position) : undefined) ?? decide)()
+    // A violation that names a value is more likely a race, so plain defaults are tried only after the reruns for races.
+    const mayBeTime = !isEarly && (value === null || (isFinal && namesTime(violation)))
+    if (mayBeTime && this.suspectTime(command, violation.error, decide)) return null
+    if (!isFinal) return null
+    const decideFirstFailure = repeatedTimes.has(violation.error) ? this.#beforePlain.get(entry.position) : undefined
+    return decideFirstFailure?.() ?? decide()
   }
 }
 

@@ -13,7 +13,7 @@
 import type { Row } from '../../databases/contract.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
-import { isAbout, recordIfRepeated } from './repeated-times.ts'
+import { mayComeFrom, recordIfRepeated } from './repeated-times.ts'
 
 /** The lag for each later command of the batch. It is at least one step. */
 const commandLagUs = 10
@@ -45,6 +45,7 @@ export class InsertTimes {
   #lagUs: number | null = null
   #laterCommands = 0
   #wasRefused = false
+  /** True if a rerun has sent plain rows, which the database may still refuse. */
   #rerunHasRows = false
   /** True if the segment has stored a row with the clock's time, which later rows must not precede. */
   #hasPlainRows = false
@@ -79,7 +80,7 @@ export class InsertTimes {
     if (isGuarded)
       sent.then(
         () => (this.#wasRefused = false),
-        (error) => (this.#wasRefused = isAbout(schema, error)),
+        (error) => (this.#wasRefused = mayComeFrom(schema, error)),
       )
     return sent
   }

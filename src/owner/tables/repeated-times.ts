@@ -14,12 +14,12 @@ export const namesTime = ({ value }: Violation): boolean => /\d\d:\d\d:\d\d|\d{1
 /** The errors of plain defaults that have repeated a time in a key. */
 export const repeatedTimes = new WeakSet<object>()
 
-/** A failed statement also fails the statements after it. */
-export const isAbout = ({ name }: TableSchema, error: HeadraceError): boolean => (failedCalls.get(error)?.args[0] ?? name) === name
+/** Returns false if the error is known to come from another table's statement, which also fails the statements after it. */
+export const mayComeFrom = ({ name }: TableSchema, error: HeadraceError): boolean => (failedCalls.get(error)?.args[0] ?? name) === name
 
 export function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefault[], error: unknown): void {
   const violation = violationOf(error)
-  if (violation !== null && isAbout(schema, violation.error) && omitted.some(({ column }) => mayRepeat(schema, column, violation)))
+  if (violation !== null && mayComeFrom(schema, violation.error) && omitted.some(({ column }) => mayRepeat(schema, column, violation)))
     repeatedTimes.add(violation.error)
 }
 

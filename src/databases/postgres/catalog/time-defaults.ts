@@ -30,7 +30,7 @@ export function timeDefaultsOf(
     readonly isDefaultGuarded: boolean
   }[],
   checks: readonly string[],
-  hasTriggers: boolean,
+  mayHaveTriggers: boolean,
 ): readonly TimeDefault[] {
   if (columns.some((each) => !each.mayReplaceDefault && withPlaceholders(each.defaultSql ?? '').includes(clockPlaceholder))) return []
   const defaults = columns.flatMap(({ name, defaultSql, isDefaultGuarded, ...column }) => {
@@ -44,16 +44,17 @@ export function timeDefaultsOf(
   })
   const hasRunningClock = (column: string): boolean =>
     columns.some(({ name, defaultSql }) => name === column && /\b(clock|statement)_timestamp\(/.test(defaultSql ?? ''))
-  return guardedByChecks(defaults, checks, hasTriggers, hasRunningClock)
+  return guardedByChecks(defaults, checks, mayHaveTriggers, hasRunningClock)
 }
 
 /** Leaves the default times of a call's rows to the database. */
 export function withPlainTimes(call: TableCall): TableCall {
   if (call.method !== 'insertMany' && call.method !== 'upsertMany') return call
-  const rows = call.rows.map((row) => Object.fromEntries(Object.entries(row).filter(([, value]) => !(value instanceof RisingTime))))
+  const isKept = (column: string): boolean => !(call.rows[0]?.[column] instanceof RisingTime)
+  if (Object.keys(call.rows[0] ?? {}).every(isKept)) return call
+  const rows = call.rows.map((row) => Object.fromEntries(Object.entries(row).filter(([column]) => isKept(column))))
   if (call.method === 'insertMany') return { ...call, rows }
-  const isDropped = (column: string): boolean => call.rows[0]?.[column] instanceof RisingTime
-  return { ...call, rows, options: { ...call.options, insertOnly: call.options.insertOnly?.filter((column) => !isDropped(column)) } }
+  return { ...call, rows, options: { ...call.options, insertOnly: call.options.insertOnly?.filter(isKept) } }
 }
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */
