@@ -136,6 +136,9 @@ export const versionCheck = '/* table versions */ select (case when'
  */
 export const guardedTime = '/* guarded time */'
 
+/** The start of the statement that fails if a trigger's search path hides the table whose default times a row has. */
+export const hiddenTableCheck = '/* hidden table */ select (case when'
+
 /**
  * The text that a statement casts to an integer, in order to fail, if the constraints or the generated columns of its
  * table have changed. See `databases/postgres/methods/database-methods.ts`.
@@ -215,13 +218,14 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
   const rowSecurity = refusingTable === null ? null : rowSecurityMessages(refusingTable)
   const limit = exceededLimit(code, summary)
   const mayRefuseTime = textFieldOf(error, 'routine') === 'ExecWithCheckOptions' && statement?.includes(guardedTime) === true
+  const isHiddenTable = code === '22P02' && statement?.startsWith(hiddenTableCheck) === true
   const make = (entry: ErrorCode, message: string): HeadraceError =>
     new HeadraceError(entry, `PostgreSQL '${name}' ${message}`, {
       details: {
         database: name,
         ...(code === '' ? {} : { sqlState: code }),
         ...(constraint === '' ? {} : { constraint }),
-        ...violationDetails(mayRefuseTime ? [] : violatedNames(error, phase)),
+        ...(isHiddenTable ? {} : violationDetails(mayRefuseTime ? [] : violatedNames(error, phase))),
         ...(lockedTable === undefined ? {} : { lockedTable }),
         ...(lockedRow === undefined ? {} : { lockedRow }),
         ...(limit === null ? {} : { exceedsLimit: true }),
@@ -230,6 +234,8 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
       cause: error,
     })
 
+  if (isHiddenTable)
+    return make('sql-failed', 'has a trigger whose search path hides a table with a default time. Name the schema in table().')
   if (mayRefuseTime || imitatesOutage(error)) return make('sql-failed', `${summary}${at}.${hint}`)
   if (isConnectionLost(error) && !hasSpecificCause(code, phase)) {
     // A missing password is a permanent error. It has no SQLSTATE, because the client aborts the login itself.

@@ -88,7 +88,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const { timeoutMs } = segment
   await runInSavepoints(attempt, segment, {
     async run(context) {
-      for (const times of layout.insertTimes) times.isRerun = attempt.violations.mayHaveRefused(context, 'time')
+      for (const times of layout.insertTimes) times.beginCommand(attempt.violations.mayHaveRefused(context, 'time'))
       return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )

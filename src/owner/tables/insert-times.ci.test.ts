@@ -236,6 +236,42 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal("select id from acme.post where due > now() + interval '59 days'")).toHaveLength(2)
     })
 
+    it.each(['batch', 'alone'] as const)("refuses a default time if a trigger's search path means another table: %s", async (form) => {
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        `create schema acme; create table post (id integer, due timestamptz default now()); create table login (tenant text);
+          create table acme.post (id integer, due timestamptz default now() + interval '60 days');
+          create function enter() returns trigger language plpgsql as $$ begin perform set_config('search_path', new.tenant, true); return new; end $$;
+          create trigger enter after insert on login for each row execute function enter()`,
+      )
+      const shop = await startSteps({ post: table(handle, 'post'), login: table(handle, 'public.login') })
+      const postsAs =
+        (tenant: string, id: number): Step =>
+        ({ login, post }) =>
+          void [login.insert({ tenant }), post.insert({ id })]
+      const outcomes = await shop[form](postsAs('public', 1), postsAs('acme', 2), postsAs('public', 3))
+      expect(outcomes).toEqual([null, expect.stringMatching(/Name the schema in table\(\)\.$/), null])
+      expect(await runExternal('select id from post union all select id from acme.post order by 1')).toEqual([{ id: 1 }, { id: 3 }])
+      expect(await runExternal('select distinct due from post')).toHaveLength(2)
+    })
+
+    it('keeps the times of later commands distinct, however many rows an unbatched command inserts', async () => {
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        "create table post (id integer, n integer, at timestamptz default now() check (at > '2000-01-01'))",
+      )
+      const shop = await startSteps({ post: table(handle, 'post') })
+      const inserts =
+        (id: number, count: number): Step =>
+        ({ post }) => {
+          for (let n = 0; n < count; n++) post.insert({ id, n })
+        }
+      await shop.alone(inserts(1, 10))
+      await shop.alone(inserts(2, 50), inserts(3, 50), inserts(4, 10))
+      expect(await runExternal(tiesSql('at'))).toEqual([])
+      expect(await runExternal('select distinct at from post where n < 10')).toHaveLength(40)
+    })
+
     it('leaves a default that names an object of the user to the database', async () => {
       const { handle, runExternal } = await openDatabase(
         engine,

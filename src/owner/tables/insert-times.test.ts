@@ -1,5 +1,6 @@
 /** Tests the default times of new rows on SQLite, and the rule that carries them from one segment to the next. */
 import { expect, it } from 'vitest'
+import { temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, startSteps } from '../../../test/support/tables.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { RisingTime } from '../../databases/sql/time-defaults.ts'
@@ -7,7 +8,7 @@ import type { TableSchema } from '../../databases/table-contract.ts'
 import { table } from '../../index.ts'
 import { detach } from '../../std/async/detach.ts'
 import { InsertTimes } from './insert-times.ts'
-import { insertsOf, insertTimesOn } from './test-support/insert-time-conformance.ts'
+import { insertsOf, insertTimesOn, tiesSql } from './test-support/insert-time-conformance.ts'
 
 insertTimesOn('sqlite')
 
@@ -63,7 +64,7 @@ it('sends a statement for each row once three commands have needed the plain def
   for (const id of [1, 2, 3]) {
     times.begin(1)
     await expect(times.write(schema, [{ id }], refuseTimes)).rejects.toThrow()
-    times.isRerun = true
+    times.beginCommand(true)
     await times.write(schema, [{ id }], refuseTimes)
     times.recordAccepted()
   }
@@ -78,4 +79,27 @@ it('keeps the bytes of a default that joins a time with random bytes', async () 
   const shop = await startSteps({ post: table(handle, 'post') })
   await shop.batch(({ post }) => post.insert({ id: 1 }))
   expect(await runExternal('select length(cast(uid as blob)) as bytes from post')).toEqual([{ bytes: 16 }])
+})
+
+it('lets no time fall across a restart', async () => {
+  const schema = "create table if not exists post (id integer, at text default (datetime('subsec')))"
+  const { handle, runExternal } = await openDatabase('sqlite', schema)
+  const options = { dataDir: temporaryFolder() }
+  for (const steps of [insertsOf(1, 100), insertsOf(101, 1)]) {
+    const shop = await startSteps({ post: table(handle, 'post') }, options)
+    await shop.batch(...steps)
+    await shop.app.stop()
+  }
+  expect(await runExternal(tiesSql('at'))).toEqual([])
+})
+
+it("reports a duplicate in a trigger's insert, after a refused time", async () => {
+  const { handle } = await openDatabase(
+    'sqlite',
+    `create table post (id integer, at text default (datetime('subsec'))); create table seen (id integer unique); insert into seen values (2);
+      create trigger early before insert on post when new.at < datetime('subsec', '-0.01 seconds') begin select raise(abort, 'early'); end;
+      create trigger note after insert on post begin insert into seen values (new.id); end`,
+  )
+  const shop = await startSteps({ post: table(handle, 'post', { triggersSet: [] }) }, { constraints: { 'seen.id': 'seen' } })
+  expect(await shop.batch((tables) => void insertsOf(1, 50).map((step) => step(tables, null)))).toEqual(['seen'])
 })

@@ -15,7 +15,7 @@ import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
 import { mayComeFrom, recordIfRepeated } from './repeated-times.ts'
 
-/** The lag for each later command of the batch. It is at least one step. */
+/** The lag for each command whose rows are not known yet. It is at least one step. */
 const commandLagUs = 10
 /**
  * A schema may allow no other time than `now()`, and each refusal splits a batch. So a table's defaults stay plain
@@ -30,12 +30,17 @@ function stepOf({ timeDefaults = [] }: TableSchema): number {
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
 }
 
+/** A new owner does not know the floors of its predecessor. After this time, the clock has passed them, even with a lag. */
+export const floorsExpireMs = leadUsMax / 1_000 + 5
+
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
-  /** True while a command runs again after a refusal. */
-  isRerun = false
   /** The rows that the segment's write buffer has sent or is about to send, in any number of statements. */
   bufferedRows = 0
+  /** True while a command runs again after a refusal. */
+  #isRerun = false
+  /** The offset at which the running unbatched command began. Null in a batched segment. */
+  #commandOffsetUs: number | null = null
   #floorUs = 0
   #floorAtBeginUs = 0
   /** The offset of the next row. */
@@ -55,11 +60,18 @@ export class InsertTimes {
   /** Starts a segment. `commandCount` includes the rest of the batch. */
   begin(commandCount: number): void {
     this.#laterCommands = commandCount - 1
-    this.isRerun = this.#rerunHasRows = this.#hasPlainRows = false
+    this.#isRerun = this.#rerunHasRows = this.#hasPlainRows = false
     this.bufferedRows = 0
     this.#floorAtBeginUs = this.#floorUs
     // An offset remains only from a segment that has failed.
     this.#offsetUs = 0
+    this.#commandOffsetUs = null
+  }
+
+  /** Starts a run of an unbatched command. `isRerun` is true after a refusal. */
+  beginCommand(isRerun: boolean): void {
+    this.#isRerun = isRerun
+    this.#commandOffsetUs = this.#offsetUs
   }
 
   /** Adds the time defaults that the rows leave out, and passes the rows and the names of the added columns to `send`. */
@@ -67,8 +79,8 @@ export class InsertTimes {
     const omitted = (schema.timeDefaults ?? []).filter(({ column }) => !Object.hasOwn(rows[0] ?? {}, column))
     if (omitted.length === 0) return send(rows, [])
     const isGuarded = omitted.some((each) => each.isGuarded)
-    if (isGuarded && (this.isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)) {
-      if (this.isRerun) this.#rerunHasRows = true
+    if (isGuarded && (this.#isRerun || performance.now() - (this.#refusedAt[0] as number) < refusalWindowMs)) {
+      if (this.#isRerun) this.#rerunHasRows = true
       else this.#hasPlainRows = true
       const isOneStatement = schema.hasTransactionClock === true || rows.length === 1
       const sent = isOneStatement ? send(rows, []) : Promise.all(rows.map((row) => send([row], [])))
@@ -87,7 +99,7 @@ export class InsertTimes {
 
   /** Call this when the database has accepted all writes of a command that ran alone. */
   recordAccepted(): void {
-    if (!this.isRerun || !this.#rerunHasRows) return
+    if (!this.#isRerun || !this.#rerunHasRows) return
     if (this.#wasRefused) this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
     this.#wasRefused = this.#rerunHasRows = false
     this.#hasPlainRows = true
@@ -109,12 +121,16 @@ export class InsertTimes {
 
   #fill(schema: TableSchema, defaults: readonly TimeDefault[], rows: readonly Row[]): readonly Row[] {
     const stepUs = stepOf(schema)
-    const rowCount = Math.max(rows.length, this.bufferedRows - this.#laterCommands)
-    const neededUs = (rowCount - 1) * stepUs + this.#laterCommands * Math.max(stepUs, commandLagUs)
+    const roomUs = Math.max(stepUs, commandLagUs)
+    const ownUs = this.#commandOffsetUs === null ? Math.max(rows.length, this.bufferedRows - this.#laterCommands) * stepUs : roomUs
+    const neededUs = ownUs - stepUs + this.#laterCommands * roomUs
     if (this.#offsetUs === 0) this.#lagUs = defaults[0]?.isGuarded ? Math.min(neededUs, leadUsMax) : null
     this.#stepUs = stepUs
     const lagUs = this.#hasPlainRows ? 0 : (this.#lagUs ?? 0)
+    // An unbatched command's extra rows share its last time, because they would leave no room for the later commands.
+    const lastUs = this.#lagUs === null ? Number.POSITIVE_INFINITY : (this.#commandOffsetUs ?? Number.POSITIVE_INFINITY) + roomUs - stepUs
     return rows.map((row) => {
+      this.#offsetUs = Math.min(this.#offsetUs, lastUs)
       const copy: Record<string, unknown> = Object.assign({}, row)
       // max(clock - lag, floor) + offset equals max(clock, floor + lag) + offset - lag.
       for (const each of defaults) copy[each.column] = new RisingTime(each, this.#floorUs + lagUs, this.#offsetUs - lagUs)

@@ -24,11 +24,11 @@ export function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefa
 }
 
 /** A trigger may copy the time into the key of another table. SQLite names columns instead of values, and a policy hides both. */
-function mayRepeat({ name, columns, sideEffects }: TableSchema, column: string, violation: Violation): boolean {
+function mayRepeat({ name, columns }: TableSchema, column: string, violation: Violation): boolean {
   const { error, names, value } = violation
   const isInKey = columns.get(column)?.isRelated === true
   const isOtherTable = ![name.split('.').at(-1), ''].includes(textFieldOf(error.cause, 'table'))
   if (value !== null) return (isInKey && namesTime(violation)) || (isOtherTable && /:\d\d\.\d/.test(value))
   if (!error.message.includes('UNIQUE constraint')) return isInKey && error.details?.['sqlState'] === '23505'
-  return mentionedIn(names)(name) ? mentionedIn(names)(column) : sideEffects !== null
+  return [name, column].every(mentionedIn(names))
 }

@@ -1,5 +1,5 @@
 /** Recognises the defaults that read PostgreSQL's clock, and builds the SQL that replaces them (`sql/time-defaults.ts`). */
-import { guardedTime } from '../../../connections/postgres/errors.ts'
+import { guardedTime, hiddenTableCheck } from '../../../connections/postgres/errors.ts'
 import {
   clockPlaceholder,
   digitsIn,
@@ -55,6 +55,13 @@ export function withPlainTimes(call: TableCall): TableCall {
   const rows = call.rows.map((row) => Object.fromEntries(Object.entries(row).filter(([column]) => isKept(column))))
   if (call.method === 'insertMany') return { ...call, rows }
   return { ...call, rows, options: { ...call.options, insertOnly: call.options.insertOnly?.filter(isKept) } }
+}
+
+/** Returns a statement that fails if the call's default times belong to a table that its name no longer means, or null. */
+export function hiddenTableCheckSql(call: TableCall): string | null {
+  if ((call.method !== 'insertMany' && call.method !== 'upsertMany') || call.table.includes('.')) return null
+  if (!Object.values(call.rows[0] ?? {}).some((value) => value instanceof RisingTime)) return null
+  return `${hiddenTableCheck} not pg_catalog.pg_table_is_visible(${call.options.schema?.identity}::oid) then 'hidden' else '1' end)::int`
 }
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */

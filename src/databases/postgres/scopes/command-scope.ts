@@ -9,8 +9,9 @@ import { versionCheck } from '../../../connections/postgres/errors.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
 import { entryOf } from '../../../std/collections/entry-of.ts'
 import { isCatalogQuery, mentionedIn } from '../../sql/table-schema.ts'
-import type { MethodCall } from '../../sql/database-method-calls.ts'
+import type { MethodCall, TableCall } from '../../sql/database-method-calls.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
+import { hiddenTableCheckSql } from '../catalog/time-defaults.ts'
 import { cachedPart } from '../system-tables/statements.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
@@ -123,7 +124,7 @@ export class CommandScope {
     const triggerMayChangePath = writes && triggers.facts.changesSettings
     if (this.#usual === null && this.#path === usualPath && (changesSettings || triggerMayChangePath))
       before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usual = nameResolutionOf(result)) })
-    if (call.method !== 'sql') this.#recordPath(call.table, before)
+    if (call.method !== 'sql') this.#recordPath(call, before)
     if (triggerMayChangePath) this.#path = null
     if (writes) {
       this.#writes.push(call)
@@ -148,12 +149,14 @@ export class CommandScope {
     return { before, after: [{ ...nameResolutionQuery, onResult }] }
   }
 
-  #recordPath(table: string, before: ObservedStatement[]): void {
+  #recordPath(call: TableCall, before: ObservedStatement[]): void {
+    const check = this.#path === usualPath || this.hasOtherPath ? null : hiddenTableCheckSql(call)
+    if (check !== null) before.push(checkPart(check))
     const path = this.#path ?? { schemas: 'unknown' }
     if (this.#path === null)
       before.push({ ...nameResolutionQuery, onResult: (result) => (path.schemas = nameResolutionOf(result).schemas) })
     this.#path = path
-    entryOf(this.#pathsByTable, table, () => new Set()).add(path)
+    entryOf(this.#pathsByTable, call.table, () => new Set()).add(path)
   }
 
   end(): void {
