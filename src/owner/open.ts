@@ -10,8 +10,7 @@ import type { Queries } from './queries/query-service.ts'
 import { openQueues } from './command-queue/open.ts'
 import { type FollowUpDependencies, FollowUps } from './follow-ups/follow-ups.ts'
 import { Backlog } from './backlog/backlog.ts'
-import { floorsExpireMs } from './tables/insert-times.ts'
-import { pause } from '../std/async/backoff.ts'
+import { passEarlierFloors } from './tables/insert-times.ts'
 
 export interface OpenOwnerOptions
   extends Omit<OwnerDependencies, 'home' | 'queries' | 'queues' | 'followUps' | 'resendWindowMs' | 'watchOnAgent'>,
@@ -96,7 +95,8 @@ export async function openOwner({
   const { definition, dataDir } = dependencies
   const { options: limits, commands, partition } = definition
   const home = await openHome(homeOptions({ definition, dataDir, leaveQueue, stopping, previousOwner }))
-  const floorsExpireAt = performance.now() + floorsExpireMs
+  const mayHaveDefaultTimes = home.firstPosition > 1 && [...commands.values()].some(({ options }) => options.tables !== undefined)
+  const floorsPassed = mayHaveDefaultTimes ? passEarlierFloors() : null
   try {
     // Read these first. A batch that becomes visible later may do so after the cache has received its invalidations.
     const { inherited = [] } = home
@@ -114,8 +114,7 @@ export async function openOwner({
       ...allPartitions,
     })
     for (const batch of inherited) await withholdInherited(batch, { home, queries, callers: backlog.callers, performs: followUps.performs })
-    const mayHaveDefaultTimes = home.firstPosition > 1 && [...commands.values()].some(({ options }) => options.tables !== undefined)
-    if (mayHaveDefaultTimes) await pause(floorsExpireAt - performance.now())
+    await floorsPassed
     const queues = await openQueues(
       {
         definition,

@@ -258,7 +258,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
     it('keeps the times of later commands distinct, however many rows an unbatched command inserts', async () => {
       const { handle, runExternal } = await openDatabase(
         engine,
-        "create table post (id integer, n integer, at timestamptz default now() check (at > '2000-01-01'))",
+        "create table post (id integer, n integer, at timestamptz default now() check (at > '2000-01-01'), unique (id, n))",
       )
       const shop = await startSteps({ post: table(handle, 'post') })
       const inserts =
@@ -267,7 +267,8 @@ for (const engine of ['postgres', 'mariadb'] as const) {
           for (let n = 0; n < count; n++) post.insert({ id, n })
         }
       await shop.alone(inserts(1, 10))
-      await shop.alone(inserts(2, 50), inserts(3, 50), inserts(4, 10))
+      const [duplicate] = await shop.alone(inserts(1, 10), inserts(2, 50), inserts(3, 50), inserts(4, 10))
+      expect(duplicate).toContain('post_id_n_key')
       expect(await runExternal(tiesSql('at'))).toEqual([])
       expect(await runExternal('select distinct at from post where n < 10')).toHaveLength(40)
     })

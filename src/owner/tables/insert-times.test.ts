@@ -1,5 +1,5 @@
 /** Tests the default times of new rows on SQLite, and the rule that carries them from one segment to the next. */
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, startSteps } from '../../../test/support/tables.ts'
 import type { Row } from '../../databases/contract.ts'
@@ -81,12 +81,13 @@ it('keeps the bytes of a default that joins a time with random bytes', async () 
   expect(await runExternal('select length(cast(uid as blob)) as bytes from post')).toEqual([{ bytes: 16 }])
 })
 
-it('lets no time fall across a restart', async () => {
+it('lets no time fall across a restart, even under fake timers', async () => {
   const schema = "create table if not exists post (id integer, at text default (datetime('subsec')))"
   const { handle, runExternal } = await openDatabase('sqlite', schema)
   const options = { dataDir: temporaryFolder() }
   for (const steps of [insertsOf(1, 100), insertsOf(101, 1)]) {
-    const shop = await startSteps({ post: table(handle, 'post') }, options)
+    vi.useFakeTimers({ toFake: ['setTimeout'] })
+    const shop = await startSteps({ post: table(handle, 'post') }, options).finally(() => vi.useRealTimers())
     await shop.batch(...steps)
     await shop.app.stop()
   }
@@ -102,4 +103,16 @@ it("reports a duplicate in a trigger's insert, after a refused time", async () =
   )
   const shop = await startSteps({ post: table(handle, 'post', { triggersSet: [] }) }, { constraints: { 'seen.id': 'seen' } })
   expect(await shop.batch((tables) => void insertsOf(1, 50).map((step) => step(tables, null)))).toEqual(['seen'])
+})
+
+it.each(['post', 'tag'])("reports a check of %s, although plain defaults repeat a time in a trigger's table", async (name) => {
+  const { handle } = await openDatabase(
+    'sqlite',
+    `create table post (id integer constraint positive check (id > 0), at text default (datetime('subsec')));
+      create table tag (id integer constraint positive check (id > 0)); create table history (at text primary key);
+      create trigger note after insert on post begin insert into history values (new.at); end`,
+  )
+  const shop = await startSteps({ post: table(handle, 'post'), tag: table(handle, 'tag') }, { constraints: { positive: 'invalid' } })
+  const step = (tables) => void [...insertsOf(1, 50).map((insert) => insert(tables, null)), tables[name].insert({ id: 0 })]
+  expect(await shop.batch(step)).toEqual(['invalid'])
 })

@@ -13,6 +13,7 @@
 import type { Row } from '../../databases/contract.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
+import type { HeadraceError } from '../../std/errors/errors.ts'
 import { mayComeFrom, recordIfRepeated } from './repeated-times.ts'
 
 /** The lag for each command whose rows are not known yet. It is at least one step. */
@@ -30,8 +31,11 @@ function stepOf({ timeDefaults = [] }: TableSchema): number {
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
 }
 
-/** A new owner does not know the floors of its predecessor. After this time, the clock has passed them, even with a lag. */
-export const floorsExpireMs = leadUsMax / 1_000 + 5
+/** A user's test may fake the timers later, and must still be able to start the app. */
+const realSetTimeout = setTimeout
+
+/** A new owner does not know the floors of its predecessor. Resolves when the clock has passed them, even with a lag. */
+export const passEarlierFloors = (): Promise<void> => new Promise((resolve) => realSetTimeout(resolve, leadUsMax / 1_000 + 5))
 
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
@@ -39,7 +43,7 @@ export class InsertTimes {
   bufferedRows = 0
   /** True while a command runs again after a refusal. */
   #isRerun = false
-  /** The offset at which the running unbatched command began. Null in a batched segment. */
+  /** The offset after the last accepted unbatched command. Null in a batched segment. */
   #commandOffsetUs: number | null = null
   #floorUs = 0
   #floorAtBeginUs = 0
@@ -49,7 +53,8 @@ export class InsertTimes {
   /** Null if the times may run ahead of the clock. */
   #lagUs: number | null = null
   #laterCommands = 0
-  #wasRefused = false
+  /** The error of the last statement with guarded times, if the database has refused it. */
+  #refusal: HeadraceError | null = null
   /** True if a rerun has sent plain rows, which the database may still refuse. */
   #rerunHasRows = false
   /** True if the segment has stored a row with the clock's time, which later rows must not precede. */
@@ -68,10 +73,11 @@ export class InsertTimes {
     this.#commandOffsetUs = null
   }
 
-  /** Starts a run of an unbatched command. `isRerun` is true after a refusal. */
+  /** Starts a run of an unbatched command, and frees the times of a run that was rolled back. */
   beginCommand(isRerun: boolean): void {
     this.#isRerun = isRerun
-    this.#commandOffsetUs = this.#offsetUs
+    this.#commandOffsetUs ??= 0
+    this.#offsetUs = this.#commandOffsetUs
   }
 
   /** Adds the time defaults that the rows leave out, and passes the rows and the names of the added columns to `send`. */
@@ -84,24 +90,26 @@ export class InsertTimes {
       else this.#hasPlainRows = true
       const isOneStatement = schema.hasTransactionClock === true || rows.length === 1
       const sent = isOneStatement ? send(rows, []) : Promise.all(rows.map((row) => send([row], [])))
-      sent.catch((error: unknown) => recordIfRepeated(schema, omitted, error))
+      sent.catch((error: unknown) => recordIfRepeated(schema, omitted, error, this.#refusal))
       return sent
     }
     const filled = omitted.map(({ column }) => column)
     const sent = send(this.#fill(schema, omitted, rows), filled)
     if (isGuarded)
       sent.then(
-        () => (this.#wasRefused = false),
-        (error) => (this.#wasRefused = mayComeFrom(schema, error)),
+        () => (this.#refusal = null),
+        (error) => (this.#refusal = mayComeFrom(schema, error) ? error : null),
       )
     return sent
   }
 
   /** Call this when the database has accepted all writes of a command that ran alone. */
   recordAccepted(): void {
+    this.#commandOffsetUs = this.#offsetUs
     if (!this.#isRerun || !this.#rerunHasRows) return
-    if (this.#wasRefused) this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
-    this.#wasRefused = this.#rerunHasRows = false
+    if (this.#refusal !== null) this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
+    this.#refusal = null
+    this.#rerunHasRows = false
     this.#hasPlainRows = true
   }
 
