@@ -129,6 +129,8 @@ export interface TableSchema {
    * ordinary triggers that may write a table with a deferred constraint.
    */
   readonly deferred?: 'keys' | 'triggers' | null
+  /** True if a trigger or an expression of the table may change a setting, which must not reach the next command. */
+  readonly changesSettings?: boolean
   /** False if the account may not lock the table's rows. */
   readonly isLockable?: boolean
   /** Set if an upsert that changes no column locks its row only with the option `locksRows`. False if that option may fail. */

@@ -136,7 +136,7 @@ export const versionCheck = '/* table versions */ select (case when'
  */
 export const guardedTime = '/* guarded time */'
 
-/** The start of the statement that fails if a trigger's search path hides the table whose default times a row has. */
+/** The start of the statement that fails if a trigger's search path leads a row to a table with other default times. */
 export const hiddenTableCheck = '/* hidden table */ select (case when'
 
 /**
@@ -235,7 +235,10 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
     })
 
   if (isHiddenTable)
-    return make('sql-failed', 'has a trigger whose search path hides a table with a default time. Name the schema in table().')
+    return make(
+      'sql-failed',
+      "has a table with another default time in a trigger's search path. Give both tables the same default, or pass the time.",
+    )
   if (mayRefuseTime || imitatesOutage(error)) return make('sql-failed', `${summary}${at}.${hint}`)
   if (isConnectionLost(error) && !hasSpecificCause(code, phase)) {
     // A missing password is a permanent error. It has no SQLSTATE, because the client aborts the login itself.

@@ -236,11 +236,12 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await runExternal("select id from acme.post where due > now() + interval '59 days'")).toHaveLength(2)
     })
 
-    it.each(['batch', 'alone'] as const)("refuses a default time if a trigger's search path means another table: %s", async (form) => {
+    it.each(['batch', 'alone'] as const)("refuses a default time if a trigger's search path means another default: %s", async (form) => {
       const { handle, runExternal } = await openDatabase(
         engine,
         `create schema acme; create table post (id integer, due timestamptz default now()); create table login (tenant text);
           create table acme.post (id integer, due timestamptz default now() + interval '60 days');
+          create schema twin; create table twin.post (like post including all);
           create function enter() returns trigger language plpgsql as $$ begin perform set_config('search_path', new.tenant, true); return new; end $$;
           create trigger enter after insert on login for each row execute function enter()`,
       )
@@ -249,10 +250,10 @@ for (const engine of ['postgres', 'mariadb'] as const) {
         (tenant: string, id: number): Step =>
         ({ login, post }) =>
           void [login.insert({ tenant }), post.insert({ id })]
-      const outcomes = await shop[form](postsAs('public', 1), postsAs('acme', 2), postsAs('public', 3))
-      expect(outcomes).toEqual([null, expect.stringMatching(/Name the schema in table\(\)\.$/), null])
+      const outcomes = await shop[form](postsAs('public', 1), postsAs('acme', 2), postsAs('public', 3), postsAs('twin', 4))
+      expect(outcomes).toEqual([null, expect.stringMatching(/or pass the time\.$/), null, null])
       expect(await runExternal('select id from post union all select id from acme.post order by 1')).toEqual([{ id: 1 }, { id: 3 }])
-      expect(await runExternal('select distinct due from post')).toHaveLength(2)
+      expect(await runExternal('select due from post union select due from twin.post')).toHaveLength(3)
     })
 
     it('keeps the times of later commands distinct, however many rows an unbatched command inserts', async () => {

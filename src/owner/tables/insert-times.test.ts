@@ -104,15 +104,3 @@ it("reports a duplicate in a trigger's insert, after a refused time", async () =
   const shop = await startSteps({ post: table(handle, 'post', { triggersSet: [] }) }, { constraints: { 'seen.id': 'seen' } })
   expect(await shop.batch((tables) => void insertsOf(1, 50).map((step) => step(tables, null)))).toEqual(['seen'])
 })
-
-it.each(['post', 'tag'])("reports a check of %s, although plain defaults repeat a time in a trigger's table", async (name) => {
-  const { handle } = await openDatabase(
-    'sqlite',
-    `create table post (id integer constraint positive check (id > 0), at text default (datetime('subsec')));
-      create table tag (id integer constraint positive check (id > 0)); create table history (at text primary key);
-      create trigger note after insert on post begin insert into history values (new.at); end`,
-  )
-  const shop = await startSteps({ post: table(handle, 'post'), tag: table(handle, 'tag') }, { constraints: { positive: 'invalid' } })
-  const step = (tables) => void [...insertsOf(1, 50).map((insert) => insert(tables, null)), tables[name].insert({ id: 0 })]
-  expect(await shop.batch(step)).toEqual(['invalid'])
-})

@@ -13,7 +13,7 @@
 import type { Row } from '../../databases/contract.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
-import type { HeadraceError } from '../../std/errors/errors.ts'
+import { pause } from '../../std/async/backoff.ts'
 import { mayComeFrom, recordIfRepeated } from './repeated-times.ts'
 
 /** The lag for each command whose rows are not known yet. It is at least one step. */
@@ -31,11 +31,12 @@ function stepOf({ timeDefaults = [] }: TableSchema): number {
   return steps.some((step) => step < 1_000) ? Math.min(...steps) : Math.max(...steps)
 }
 
-/** A user's test may fake the timers later, and must still be able to start the app. */
-const realSetTimeout = setTimeout
-
 /** A new owner does not know the floors of its predecessor. Resolves when the clock has passed them, even with a lag. */
-export const passEarlierFloors = (): Promise<void> => new Promise((resolve) => realSetTimeout(resolve, leadUsMax / 1_000 + 5))
+export function passEarlierFloors(): Promise<void> {
+  const ms = leadUsMax / 1_000 + 5
+  // The signal ends the wait in a user's test with fake timers.
+  return pause(ms, AbortSignal.timeout(ms))
+}
 
 /** The state of one table, which lasts as long as the owner. */
 export class InsertTimes {
@@ -53,8 +54,7 @@ export class InsertTimes {
   /** Null if the times may run ahead of the clock. */
   #lagUs: number | null = null
   #laterCommands = 0
-  /** The error of the last statement with guarded times, if the database has refused it. */
-  #refusal: HeadraceError | null = null
+  #wasRefused = false
   /** True if a rerun has sent plain rows, which the database may still refuse. */
   #rerunHasRows = false
   /** True if the segment has stored a row with the clock's time, which later rows must not precede. */
@@ -90,15 +90,15 @@ export class InsertTimes {
       else this.#hasPlainRows = true
       const isOneStatement = schema.hasTransactionClock === true || rows.length === 1
       const sent = isOneStatement ? send(rows, []) : Promise.all(rows.map((row) => send([row], [])))
-      sent.catch((error: unknown) => recordIfRepeated(schema, omitted, error, this.#refusal))
+      sent.catch((error: unknown) => recordIfRepeated(schema, omitted, error))
       return sent
     }
     const filled = omitted.map(({ column }) => column)
     const sent = send(this.#fill(schema, omitted, rows), filled)
     if (isGuarded)
       sent.then(
-        () => (this.#refusal = null),
-        (error) => (this.#refusal = mayComeFrom(schema, error) ? error : null),
+        () => (this.#wasRefused = false),
+        (error) => (this.#wasRefused = mayComeFrom(schema, error)),
       )
     return sent
   }
@@ -107,9 +107,8 @@ export class InsertTimes {
   recordAccepted(): void {
     this.#commandOffsetUs = this.#offsetUs
     if (!this.#isRerun || !this.#rerunHasRows) return
-    if (this.#refusal !== null) this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
-    this.#refusal = null
-    this.#rerunHasRows = false
+    if (this.#wasRefused) this.#refusedAt = [...this.#refusedAt.slice(1), performance.now()]
+    this.#wasRefused = this.#rerunHasRows = false
     this.#hasPlainRows = true
   }
 

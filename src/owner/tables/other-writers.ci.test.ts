@@ -498,6 +498,24 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(raise)).toEqual([expect.stringContaining('under several search paths')])
   })
 
+  it.each(['login', 'visit'])("keeps a trigger's setting from later commands, despite triggersSet: %s", async (name) => {
+    const { handle, runExternal } = await openDatabase(
+      'postgres',
+      `create table post (id integer, actor text default nullif(current_setting('app.actor', true), ''));
+        create table login (actor text); create table visit (actor text);
+        create function enter() returns trigger language plpgsql as $$ begin perform set_config('app.actor', new.actor, true); return new; end $$;
+        create function forward() returns trigger language plpgsql as $$ begin insert into login values (new.actor); return new; end $$;
+        create trigger enter after insert on login for each row execute function enter();
+        create trigger forward after insert on visit for each row execute function forward()`,
+    )
+    const shop = await startSteps({ post: table(handle, 'post'), entered: table(handle, name, { triggersSet: [] }) })
+    await shop.batch(
+      ({ entered }) => entered.insert({ actor: 'ann' }),
+      ({ post }) => post.insert({ id: 1 }),
+    )
+    expect(await runExternal('select actor from post')).toEqual([{ actor: null }])
+  })
+
   it("does not overwrite another program's row with a reserved id that it has read as missing", async () => {
     const { handle, runExternal } = await openDatabase('postgres', 'create table line (id serial primary key, n integer)')
     const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })

@@ -17,31 +17,21 @@ export const repeatedTimes = new WeakSet<object>()
 /** Returns false if the error is known to come from another table's statement, which also fails the statements after it. */
 export const mayComeFrom = ({ name }: TableSchema, error: HeadraceError): boolean => (failedCalls.get(error)?.args[0] ?? name) === name
 
-/** `refusal` is the error with which the table has refused the rising times, if any. */
-export function recordIfRepeated(
-  schema: TableSchema,
-  omitted: readonly TimeDefault[],
-  error: unknown,
-  refusal: HeadraceError | null,
-): void {
+export function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefault[], error: unknown): void {
   const violation = violationOf(error)
-  if (
-    violation !== null &&
-    mayComeFrom(schema, violation.error) &&
-    omitted.some(({ column }) => mayRepeat(schema, column, violation, refusal))
-  )
+  if (violation !== null && mayComeFrom(schema, violation.error) && omitted.some(({ column }) => mayRepeat(schema, column, violation)))
     repeatedTimes.add(violation.error)
 }
 
-/** A trigger may copy the time into the key of another table. SQLite names columns instead of values, and a policy hides both. */
-function mayRepeat({ name, columns }: TableSchema, column: string, violation: Violation, refusal: HeadraceError | null): boolean {
+/**
+ * A trigger may copy the time into the key of another table, which only the value shows. SQLite names columns instead of
+ * values, so such a duplicate counts there, as it would in a transaction of its own. A policy hides both.
+ */
+function mayRepeat({ name, columns }: TableSchema, column: string, violation: Violation): boolean {
   const { error, names, value } = violation
   const isInKey = columns.get(column)?.isRelated === true
   const isOtherTable = ![name.split('.').at(-1), ''].includes(textFieldOf(error.cause, 'table'))
   if (value !== null) return (isInKey && namesTime(violation)) || (isOtherTable && /:\d\d\.\d/.test(value))
   if (!error.message.includes('UNIQUE constraint')) return isInKey && error.details?.['sqlState'] === '23505'
-  if (mentionedIn(names)(name)) return mentionedIn(names)(column)
-  // SQLite does not show whether a trigger has copied the time. So only a first failure that no time can have caused is preferred.
-  const kind = /: (\w+)( \w+)? constraint failed/.exec(refusal?.message ?? '')?.[1]
-  return refusal === null || (kind === 'CHECK' ? columns.get(column)?.isChecked === false : kind !== undefined)
+  return [name, column].every(mentionedIn(names))
 }

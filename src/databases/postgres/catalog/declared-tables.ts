@@ -9,7 +9,8 @@ import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
 import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
-import { settingExpressionsSql } from '../scopes/setting-statements.ts'
+import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
+import { changesSettingsSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
@@ -35,6 +36,12 @@ const functionMayWrite = String.raw`case (select lanname from pg_language where 
 /** True if a write to the table `t` may run statements that write other rows. */
 const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}`)}
   or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal and ${functionMayWrite}))`
+
+/** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any other trigger. */
+const writeChangesSettings = `case
+  when exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql}))
+    or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and prosrc ~* ${settingSourcePattern}) then true
+  when ${writesOtherRows} then ${changesSettingsSql} else false end`
 
 /** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */
 const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conkey, k.confkey) as pair (child, parent), pg_attribute a, pg_attribute b
@@ -114,6 +121,7 @@ const describeQuery = (
   'deferred', case when exists (select from pg_trigger where tginitdeferred) and ${writesOtherRows} then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
+  'changesSettings', ${writeChangesSettings},
   'rewritesWrites', relhasrules and relkind <> 'v',
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
@@ -135,6 +143,7 @@ interface TableDescription {
   /** True if other tables inherit from this table. Unlike partitions, they may repeat its keys. */
   readonly hasInheritors: boolean
   readonly isUtf8: boolean
+  readonly changesSettings?: boolean
   readonly rewritesWrites: boolean
   readonly hasRowSecurity: boolean
   readonly hidesRows: boolean
@@ -186,6 +195,7 @@ export const tableCatalog: TableCatalog = {
       identity,
       version: sideEffects !== null || cascades ? version + table.triggersVersion : version,
       descendants,
+      changesSettings: table.changesSettings === true,
       rewritesWrites: table.rewritesWrites,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,

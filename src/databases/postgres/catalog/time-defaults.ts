@@ -1,5 +1,6 @@
 /** Recognises the defaults that read PostgreSQL's clock, and builds the SQL that replaces them (`sql/time-defaults.ts`). */
 import { guardedTime, hiddenTableCheck } from '../../../connections/postgres/errors.ts'
+import { quoteTableName } from '../../../std/text/sql-names.ts'
 import {
   clockPlaceholder,
   digitsIn,
@@ -11,6 +12,7 @@ import {
 } from '../../sql/time-defaults.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
 import type { TimeDefault } from '../../table-contract.ts'
+import { literal } from '../methods/values.ts'
 
 /** Matches a reading of the clock, as the server prints it. It also matches quoted text, so that no reading is found inside. */
 const quotedOrClock =
@@ -57,11 +59,16 @@ export function withPlainTimes(call: TableCall): TableCall {
   return { ...call, rows, options: { ...call.options, insertOnly: call.options.insertOnly?.filter(isKept) } }
 }
 
-/** Returns a statement that fails if the call's default times belong to a table that its name no longer means, or null. */
+/** Returns a statement that fails if the call's table name now means a table with other default times. Returns null if it cannot. */
 export function hiddenTableCheckSql(call: TableCall): string | null {
   if ((call.method !== 'insertMany' && call.method !== 'upsertMany') || call.table.includes('.')) return null
-  if (!Object.values(call.rows[0] ?? {}).some((value) => value instanceof RisingTime)) return null
-  return `${hiddenTableCheck} not pg_catalog.pg_table_is_visible(${call.options.schema?.identity}::oid) then 'hidden' else '1' end)::int`
+  const columns = Object.entries(call.rows[0] ?? {}).flatMap(([column, value]) => (value instanceof RisingTime ? literal(column) : []))
+  if (columns.length === 0) return null
+  const defaultsOf = (oid: string): string => `select attname, atttypid, atttypmod, pg_get_expr(adbin, adrelid) from pg_attribute
+    left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum) where attrelid = ${oid} and attname in (${columns.join()})`
+  const [described, meant] = [`${call.options.schema?.identity}::oid`, `to_regclass(${literal(quoteTableName(call.table))})`]
+  return `${hiddenTableCheck} not pg_table_is_visible(${described}) and exists (${defaultsOf(described)} except ${defaultsOf(meant)})
+    then 'hidden' else '1' end)::int`
 }
 
 /** `floor` is the SQL for the text of the floor, and `offset` is the SQL for a number of microseconds. */

@@ -40,7 +40,7 @@ const calledByExpressions = `array(select refobjid from pg_depend where refclass
     or classid = 'pg_rewrite'::regclass and objid = any(array(select oid from pg_rewrite where ev_type <> '1'))))`
 
 const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
-const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
+export const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
   or exists (${settingExpressionsSql}))`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
