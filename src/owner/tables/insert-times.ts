@@ -10,6 +10,7 @@
  * batch. If the database refuses such a time, the command runs again with *plain* defaults, which are left to the
  * database.
  */
+import { MessageChannel } from 'node:worker_threads'
 import type { Row } from '../../databases/contract.ts'
 import { leadUsMax, RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { Clock, TableSchema, TimeDefault } from '../../databases/table-contract.ts'
@@ -32,10 +33,13 @@ function stepOf({ timeDefaults = [] }: TableSchema): number {
 }
 
 /** A new owner does not know the floors of its predecessor. Resolves when the clock has passed them, even with a lag. */
-export function passEarlierFloors(): Promise<void> {
+export async function passEarlierFloors(): Promise<void> {
   const ms = leadUsMax / 1_000 + 5
-  // The signal ends the wait in a user's test with fake timers.
-  return pause(ms, AbortSignal.timeout(ms))
+  // In a user's test with fake timers, the signal ends the wait, and the port keeps the process alive.
+  const { port1 } = new MessageChannel()
+  port1.ref()
+  await pause(ms, AbortSignal.timeout(ms))
+  port1.close()
 }
 
 /** The state of one table, which lasts as long as the owner. */

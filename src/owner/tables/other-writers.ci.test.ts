@@ -498,7 +498,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(raise)).toEqual([expect.stringContaining('under several search paths')])
   })
 
-  it.each(['login', 'visit'])("keeps a trigger's setting from later commands, despite triggersSet: %s", async (name) => {
+  it.each(['login', 'visit'])("shows a trigger's setting to its own command only, despite triggersSet: %s", async (name) => {
     const { handle, runExternal } = await openDatabase(
       'postgres',
       `create table post (id integer, actor text default nullif(current_setting('app.actor', true), ''));
@@ -510,10 +510,11 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     )
     const shop = await startSteps({ post: table(handle, 'post'), entered: table(handle, name, { triggersSet: [] }) })
     await shop.batch(
-      ({ entered }) => entered.insert({ actor: 'ann' }),
       ({ post }) => post.insert({ id: 1 }),
+      ({ entered, post }) => void [entered.insert({ actor: 'ann' }), post.insert({ id: 2 })],
+      ({ post }) => post.insert({ id: 3 }),
     )
-    expect(await runExternal('select actor from post')).toEqual([{ actor: null }])
+    expect(await runExternal('select id from post where actor is not null')).toEqual([{ id: 2 }])
   })
 
   it("does not overwrite another program's row with a reserved id that it has read as missing", async () => {

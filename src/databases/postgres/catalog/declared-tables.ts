@@ -10,7 +10,7 @@ import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
-import { changesSettingsSql } from '../scopes/trigger-summary.ts'
+import { hasReachableSetterSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
@@ -41,7 +41,7 @@ const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.
 const writeChangesSettings = `case
   when exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql}))
     or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and prosrc ~* ${settingSourcePattern}) then true
-  when ${writesOtherRows} then ${changesSettingsSql} else false end`
+  when ${writesOtherRows} then ${hasReachableSetterSql} else false end`
 
 /** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */
 const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conkey, k.confkey) as pair (child, parent), pg_attribute a, pg_attribute b

@@ -40,8 +40,12 @@ const calledByExpressions = `array(select refobjid from pg_depend where refclass
     or classid = 'pg_rewrite'::regclass and objid = any(array(select oid from pg_rewrite where ev_type <> '1'))))`
 
 const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
-export const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
+const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
   or exists (${settingExpressionsSql}))`
+
+/** Like `changesSettingsSql`, but a function counts only if the source of a trigger's function leads to it. */
+export const hasReachableSetterSql = `(exists (${withSetters} select from setter
+  where oid = any(array(select tgfoid from pg_trigger where not tgisinternal) || ${calledByExpressions})) or exists (${settingExpressionsSql}))`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
 const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
