@@ -237,7 +237,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
   if (isHiddenTable)
     return make(
       'sql-failed',
-      "has a table with another default time in a trigger's search path. Give both tables the same default, or pass the time.",
+      "has a table with a default time that a trigger's search path replaces with a different table. Define both alike, or pass the time.",
     )
   if (mayRefuseTime || imitatesOutage(error)) return make('sql-failed', `${summary}${at}.${hint}`)
   if (isConnectionLost(error) && !hasSpecificCause(code, phase)) {

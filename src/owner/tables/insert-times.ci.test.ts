@@ -242,6 +242,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
         `create schema acme; create table post (id integer, due timestamptz default now()); create table login (tenant text);
           create table acme.post (id integer, due timestamptz default now() + interval '60 days');
           create schema twin; create table twin.post (like post including all);
+          create schema strict; create table strict.post (like post including all, check (due <= now()));
           create function enter() returns trigger language plpgsql as $$ begin perform set_config('search_path', new.tenant, true); return new; end $$;
           create trigger enter after insert on login for each row execute function enter()`,
       )
@@ -250,8 +251,15 @@ for (const engine of ['postgres', 'mariadb'] as const) {
         (tenant: string, id: number): Step =>
         ({ login, post }) =>
           void [login.insert({ tenant }), post.insert({ id })]
-      const outcomes = await shop[form](postsAs('public', 1), postsAs('acme', 2), postsAs('public', 3), postsAs('twin', 4))
-      expect(outcomes).toEqual([null, expect.stringMatching(/or pass the time\.$/), null, null])
+      const outcomes = await shop[form](
+        postsAs('public', 1),
+        postsAs('acme', 2),
+        postsAs('public', 3),
+        postsAs('twin', 4),
+        postsAs('strict', 5),
+      )
+      const refusal = expect.stringMatching(/or pass the time\.$/)
+      expect(outcomes).toEqual([null, refusal, null, null, refusal])
       expect(await runExternal('select id from post union all select id from acme.post order by 1')).toEqual([{ id: 1 }, { id: 3 }])
       expect(await runExternal('select due from post union select due from twin.post')).toHaveLength(3)
     })

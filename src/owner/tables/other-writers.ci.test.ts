@@ -498,17 +498,23 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(raise)).toEqual([expect.stringContaining('under several search paths')])
   })
 
-  it.each(['login', 'visit'])("shows a trigger's setting to its own command only, despite triggersSet: %s", async (name) => {
+  it.each([
+    ["perform set_config('app.actor', 'ann', true);", ''],
+    ['insert into seen values (1);', "create table seen (id integer check (set_config('app.actor', 'ann', true) <> ''))"],
+    [
+      'new.actor := (table entering);',
+      `create function enter() returns text return set_config('app.actor', 'ann', true); create view entering as select enter()`,
+    ],
+    ['', '', "when (set_config('app.actor', 'ann', true) <> '')"],
+  ])("shows a trigger's setting to its own command only, despite triggersSet: %s", async (body, schema, condition = '') => {
     const { handle, runExternal } = await openDatabase(
       'postgres',
       `create table post (id integer, actor text default nullif(current_setting('app.actor', true), ''));
-        create table login (actor text); create table visit (actor text);
-        create function enter() returns trigger language plpgsql as $$ begin perform set_config('app.actor', new.actor, true); return new; end $$;
-        create function forward() returns trigger language plpgsql as $$ begin insert into login values (new.actor); return new; end $$;
-        create trigger enter after insert on login for each row execute function enter();
-        create trigger forward after insert on visit for each row execute function forward()`,
+        create table login (actor text); ${schema};
+        create function note() returns trigger language plpgsql as $$ begin ${body} return new; end $$;
+        create trigger note after insert on login for each row ${condition} execute function note()`,
     )
-    const shop = await startSteps({ post: table(handle, 'post'), entered: table(handle, name, { triggersSet: [] }) })
+    const shop = await startSteps({ post: table(handle, 'post'), entered: table(handle, 'login', { triggersSet: [] }) })
     await shop.batch(
       ({ post }) => post.insert({ id: 1 }),
       ({ entered, post }) => void [entered.insert({ actor: 'ann' }), post.insert({ id: 2 })],

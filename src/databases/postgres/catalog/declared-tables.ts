@@ -10,7 +10,7 @@ import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
-import { hasReachableSetterSql } from '../scopes/trigger-summary.ts'
+import { changesSettingsSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
@@ -37,11 +37,13 @@ const functionMayWrite = String.raw`case (select lanname from pg_language where 
 const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}`)}
   or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal and ${functionMayWrite}))`
 
-/** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any other trigger. */
-const writeChangesSettings = `case
-  when exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql}))
-    or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and prosrc ~* ${settingSourcePattern}) then true
-  when ${writesOtherRows} then ${hasReachableSetterSql} else false end`
+/** True if a trigger of the table `t` calls a function in its condition, or has a query in its source. */
+const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal
+  and (tgqual::text like '%{FUNCEXPR %' or prosrc ~* '\m(select|perform|table|(?<!distinct )from)\M' or prosrc ~* ${settingSourcePattern}))`
+
+/** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any function. */
+const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql}
+  else exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql})) end`
 
 /** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */
 const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conkey, k.confkey) as pair (child, parent), pg_attribute a, pg_attribute b

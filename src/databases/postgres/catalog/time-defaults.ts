@@ -59,15 +59,19 @@ export function withPlainTimes(call: TableCall): TableCall {
   return { ...call, rows, options: { ...call.options, insertOnly: call.options.insertOnly?.filter(isKept) } }
 }
 
-/** Returns a statement that fails if the call's table name now means a table with other default times. Returns null if it cannot. */
+/** Returns a statement that fails if the call's table name now means a table whose times differ, or are guarded differently. Null if it cannot. */
 export function hiddenTableCheckSql(call: TableCall): string | null {
   if ((call.method !== 'insertMany' && call.method !== 'upsertMany') || call.table.includes('.')) return null
   const columns = Object.entries(call.rows[0] ?? {}).flatMap(([column, value]) => (value instanceof RisingTime ? literal(column) : []))
   if (columns.length === 0) return null
-  const defaultsOf = (oid: string): string => `select attname, atttypid, atttypmod, pg_get_expr(adbin, adrelid) from pg_attribute
-    left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum) where attrelid = ${oid} and attname in (${columns.join()})`
+  const factsOf = (oid: string): string => `select attname, atttypid, atttypmod, pg_get_expr(adbin, adrelid), relkind,
+      array(select pg_get_constraintdef(k.oid) from pg_constraint k where conrelid = attrelid and contype = 'c' order by 1),
+      array(select polname from pg_policy where polrelid = attrelid order by 1),
+      exists (select from pg_trigger where tgrelid = attrelid and not tgisinternal)
+    from pg_attribute join pg_class t on t.oid = attrelid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
+    where attrelid = ${oid} and attname in (${columns.join()})`
   const [described, meant] = [`${call.options.schema?.identity}::oid`, `to_regclass(${literal(quoteTableName(call.table))})`]
-  return `${hiddenTableCheck} not pg_table_is_visible(${described}) and exists (${defaultsOf(described)} except ${defaultsOf(meant)})
+  return `${hiddenTableCheck} not pg_table_is_visible(${described}) and exists (${factsOf(described)} except ${factsOf(meant)})
     then 'hidden' else '1' end)::int`
 }
 

@@ -40,17 +40,13 @@ const calledByExpressions = `array(select refobjid from pg_depend where refclass
     or classid = 'pg_rewrite'::regclass and objid = any(array(select oid from pg_rewrite where ev_type <> '1'))))`
 
 const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
-const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
+export const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
   or exists (${settingExpressionsSql}))`
-
-/** Like `changesSettingsSql`, but a function counts only if the source of a trigger's function leads to it. */
-export const hasReachableSetterSql = `(exists (${withSetters} select from setter
-  where oid = any(array(select tgfoid from pg_trigger where not tgisinternal) || ${calledByExpressions})) or exists (${settingExpressionsSql}))`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
 const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
   ${['pg_proc', 'pg_attrdef', 'pg_policy', 'pg_rewrite'].map((catalog) => rowVersions(catalog, 'oid >= 16384')).join()},
-  ${rowVersions('pg_constraint', "contype = 'c'")}, ${rowVersions('pg_type', "oid >= 16384 and typtype = 'd'")})`
+  ${rowVersions('pg_trigger', 'tgqual is not null')}, ${rowVersions('pg_constraint', "contype = 'c'")}, ${rowVersions('pg_type', "oid >= 16384 and typtype = 'd'")})`
 
 const isImmediate = 'tgdeferrable and not tginitdeferred'
 const checkedTablesSql = `(select coalesce(jsonb_agg(distinct lower(relname)), '[]') from pg_class
