@@ -129,7 +129,7 @@ export interface TableSchema {
    * ordinary triggers that may write a table with a deferred constraint.
    */
   readonly deferred?: 'keys' | 'triggers' | null
-  /** True if a trigger or an expression of the table may change a setting. `triggersSet` then has no effect. */
+  /** True if a trigger or an expression of the table may change a setting. Even with `triggersSet`, its writes then keep their place. */
   readonly changesSettings?: boolean
   /** False if the account may not lock the table's rows. */
   readonly isLockable?: boolean

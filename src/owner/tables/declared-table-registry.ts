@@ -206,8 +206,8 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
   const writers = same.map(({ declared }) => declared.options).filter(({ readOnly }) => readOnly !== true)
   const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
   for (const { name, isComputed } of schema.columns.values()) if (isComputed) computed.push(name)
-  const ignoresPromise = schema.rewritesWrites === true || schema.changesSettings === true
-  const hasSideEffects = schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined || ignoresPromise)
+  const hasSideEffects =
+    schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined || schema.rewritesWrites === true)
   const anyWriteFallback: Fallback | null = hasSideEffects
     ? { reason: 'side-effects', table: schema.name, detail: schema.sideEffects }
     : null

@@ -4,7 +4,7 @@
  * violation of an earlier, unchecked command. Any other violation is still there at the end of the segment.
  *
  * A check also fires the deferred triggers, which may write. So a check is made before the next read too, if a trigger
- * may be pending.
+ * may be pending. After a check, the settings that triggers have made are undone.
  */
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, type ForeignKeyLink, idOf } from './declared-table-registry.ts'
@@ -12,7 +12,8 @@ import type { Write } from './row-writes.ts'
 import { parentKeyOf, suppliedParentId } from './write-buffer.ts'
 
 /** A trigger or a cascade may write any table, and a constraint trigger may read any table. */
-const isOpaque = ({ shape }: Write): boolean => shape.sideEffectFallback !== null || shape.table.schema.deferred === 'triggers'
+const isOpaque = ({ shape }: Write): boolean =>
+  shape.sideEffectFallback !== null || shape.table.schema.deferred === 'triggers' || shape.table.schema.changesSettings === true
 const changesKeys = ({ shape }: Write): boolean => shape.table.schema.deferred === 'keys' && (shape.createsRows || shape.isRelated)
 
 export class DeferredCheckPoints {

@@ -570,6 +570,23 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(read)).toEqual([[{ region: 'eu' }]])
   })
 
+  it.each(["set_config('app.actor', 'ann', true)", 'enter()'])(
+    'keeps a setting that a view makes from the next command: %s',
+    async (call) => {
+      const { handle, runExternal } = await openDatabase(
+        'postgres',
+        `${call === 'enter()' ? "create function enter() returns text return set_config('app.actor', 'ann', true);" : ''}
+      create view login as select ${call}; create table note (id integer, who text default current_setting('app.actor', true))`,
+      )
+      const shop = await startSteps({ note: table(handle, 'note') })
+      await shop.alone(
+        async (_, { databases: { database } }) => accept(await database.sql`select * from login`),
+        ({ note }) => note.insert({ id: 1 }),
+      )
+      expect(await runExternal('select who from note')).toEqual([{ who: '' }])
+    },
+  )
+
   it('keeps a setting that a nested domain makes from the next command', async () => {
     const { handle, runExternal } = await openDatabase(
       'postgres',

@@ -25,7 +25,7 @@ export function recordIfRepeated(schema: TableSchema, omitted: readonly TimeDefa
 
 /**
  * A trigger may copy the time into the key of another table, which only the value shows. SQLite names columns instead of
- * values, so such a duplicate counts there, as it would in a transaction of its own. A policy hides both.
+ * values, so such a duplicate counts there, as it would without Headrace. A policy hides both.
  */
 function mayRepeat({ name, columns }: TableSchema, column: string, violation: Violation): boolean {
   const { error, names, value } = violation

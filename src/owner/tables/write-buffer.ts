@@ -11,6 +11,10 @@ import { type BoundTable, idOf, type ForeignKeyLink } from './declared-table-reg
 import { HiddenChildOrder } from './hidden-children.ts'
 import { isCertain, lockRows, mergeWrites, type WriteShape, sendWrites, type Write } from './row-writes.ts'
 
+/** No other write may move past such a write. */
+const isBarrier = ({ sideEffectFallback, table }: Write['shape']): boolean =>
+  sideEffectFallback !== null || table.schema.changesSettings === true
+
 export class WriteLog {
   #writes: Write[] = []
   /** The functions that start the statements before the last barrier, and the barriers' own actions, in order. */
@@ -27,7 +31,7 @@ export class WriteLog {
 
   push(write: Write): void {
     const { shape, id } = write
-    if (shape.sideEffectFallback !== null) this.#mergeable.clear()
+    if (isBarrier(shape)) this.#mergeable.clear()
     const indexes = entryOf(this.#mergeable, shape.table, () => new Map<string, number>())
     if (id === null) indexes.clear()
     else if (!shape.isMergeable || !isCertain(write)) indexes.delete(id)
@@ -144,7 +148,7 @@ class StatementPlan {
     hidden?.note(write, index)
     if (shape.createsRows) use.created = index
     if (shape.isRelated) use.related = index
-    if (shape.sideEffectFallback !== null) this.#barrier = index
+    if (isBarrier(shape)) this.#barrier = index
     for (const reference of references) reference.own.note(reference.id, index)
   }
 
@@ -154,11 +158,13 @@ class StatementPlan {
    * a related write may join other related writes.
    */
   #mustFollow({ shape, id }: Write, candidate: number, mayShare: boolean): number {
-    if (shape.sideEffectFallback !== null) return this.statements.length - 1
+    const last = this.statements.length - 1
+    // Under the promise of `triggersSet`, consecutive writes may share a statement.
+    if (shape.sideEffectFallback !== null || (isBarrier(shape) && candidate !== last)) return last
     const { table, method, createsRows, isRelated } = shape
     const own = this.#useOf(table)
     // Two inserts with the same key fail whether or not they share a statement, so they need not be separated.
-    let after = Math.max(this.#barrier, method === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
+    let after = Math.max(isBarrier(shape) ? -1 : this.#barrier, method === 'insert' && candidate === own.rows.any ? -1 : own.rows.of(id))
     if (!createsRows && !isRelated) return after
     // Writes that create rows keep their order, because the database may assign sequential numbers to the new rows.
     if (isRelated || own.created !== candidate) after = Math.max(after, own.created)

@@ -51,6 +51,11 @@ begin if names is not null then execute 'set constraints ' || names || ' immedia
 
 const checkPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: true, phase: 'statement' })
 
+/** Returns true if the schema of a declared table shows that the call changes no setting. An upsert may cascade. */
+const keepsSettings = (call: MethodCall): boolean =>
+  (call.method === 'insertMany' || (call.method === 'upsertMany' && call.options.schema?.cascades === null)) &&
+  call.options.schema?.changesSettings === false
+
 const none: readonly PipelineStatement[] = []
 const usualPath = { schemas: '' }
 
@@ -66,12 +71,14 @@ export class CommandScope {
   #unreported = 0
   #hasAskedForTriggers = false
   #writes: MethodCall[] = []
+  /** True if the scope has run SQL of the app. Even a plain read may change a setting, through a view. */
+  #hasSql = false
   #changesSettings = false
   #hasEnded = false
   #beganAtSavepoint = false
   #hasScopes = false
-  /** True if no check of the declared tables' versions has followed the last write. That check also covers the triggers. */
-  #hasUnverifiedWrite = false
+  /** True if no check of the declared tables' versions has followed the last write or SQL. That check also covers the triggers. */
+  #hasUnverifiedCall = false
   #hasUsedCheckedTables = false
   readonly #usedFacts = new Set<TriggerFacts>()
   /** The checks of the declared tables' versions that the transaction has sent. */
@@ -116,19 +123,20 @@ export class CommandScope {
     }
     if (call.method === 'sql' && isCatalogQuery(call.parts) && call.parts[0]?.startsWith(versionCheck) === true) {
       this.#versionChecks.add(call.parts[0])
-      this.#hasUnverifiedWrite = false
+      this.#hasUnverifiedCall = false
     }
     if (call.method === 'sql' && (isCatalogQuery(call.parts) || isLockStatement(call.parts))) return { before, after: none }
     const changesSettings =
       call.method === 'sql' && ((this.#changesSettings && call.orm?.savepoint === 'rollback') || mayChangeSettings(call.parts))
-    const triggerMayChangePath = writes && triggers.facts.changesSettings
+    const triggerMayChangePath = writes && triggers.facts.changesSettings && !keepsSettings(call)
     if (this.#usual === null && this.#path === usualPath && (changesSettings || triggerMayChangePath))
       before.push({ ...nameResolutionQuery, onResult: (result) => (this.#usual = nameResolutionOf(result)) })
     if (call.method !== 'sql') this.#recordPath(call, before)
     if (triggerMayChangePath) this.#path = null
-    if (writes) {
-      this.#writes.push(call)
-      this.#hasUnverifiedWrite = true
+    if (writes) this.#writes.push(call)
+    if (call.method === 'sql') this.#hasSql = true
+    if (writes || call.method === 'sql') {
+      this.#hasUnverifiedCall = true
       if (!this.#hasAskedForTriggers && triggers.isDue) before.push(triggers.query)
       this.#hasAskedForTriggers = true
     }
@@ -185,7 +193,8 @@ export class CommandScope {
 
   #clear(): void {
     this.#writes = []
-    this.#hasUnverifiedWrite = false
+    this.#hasSql = false
+    this.#hasUnverifiedCall = false
     this.#path = usualPath
     this.#pathsByTable.clear()
     this.#unreported = 0
@@ -222,7 +231,7 @@ export class CommandScope {
 
   #useFacts(): TriggerFacts {
     const { facts } = this.#context.triggers
-    if (this.#hasUnverifiedWrite) this.#usedFacts.add(facts)
+    if (this.#hasUnverifiedCall) this.#usedFacts.add(facts)
     return facts
   }
 
@@ -237,7 +246,7 @@ export class CommandScope {
 
   #restoreParts(): readonly PipelineStatement[] {
     const { sessionSettings, localSettings } = this.#context
-    const isNeeded = this.#changesSettings || (this.#useFacts().changesSettings && this.#writes.length > 0)
+    const isNeeded = this.#changesSettings || (this.#useFacts().changesSettings && (this.#writes.length > 0 || this.#hasSql))
     return isNeeded ? restoreParts(sessionSettings(), localSettings()) : none
   }
 }

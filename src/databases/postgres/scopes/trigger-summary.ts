@@ -34,14 +34,14 @@ const withSetters = String.raw`with recursive own as (
   union select p.oid, p.proname from own p join setter s on case when prosrc = '' then s.oid = any(callees)
     when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
 
-/** The functions that a default, check, policy, domain or rule calls. */
+/** The functions that a default, check, policy, domain, rule or view calls. */
 const calledByExpressions = `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass
-  and (classid = any('{pg_attrdef,pg_constraint,pg_policy,pg_type}'::regclass[])
-    or classid = 'pg_rewrite'::regclass and objid = any(array(select oid from pg_rewrite where ev_type <> '1'))))`
+  and classid = any('{pg_attrdef,pg_constraint,pg_policy,pg_type,pg_rewrite}'::regclass[]))`
 
 const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
 export const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
-  or exists (${settingExpressionsSql}))`
+  or exists (${settingExpressionsSql})
+  or exists (select from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text like ${setConfigPattern}))`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
 const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
@@ -61,7 +61,7 @@ export interface TriggerFacts {
   readonly hasDeferred: boolean
   /** True if a constraint is DEFERRABLE INITIALLY IMMEDIATE, or if that is not known yet. */
   readonly hasImmediate: boolean
-  /** True if a function changes a setting, and a trigger or a table's expression may call it. */
+  /** True if a function changes a setting, and a trigger, a view or a table's expression may call it. */
   readonly changesSettings: boolean
   readonly settingsVersion: string
   /** The tables with a constraint trigger, or with a deferrable unique or exclusion constraint, in lower case. */
