@@ -47,9 +47,9 @@ const rollback: PipelineStatement = { ...uncachedPart('rollback'), isAuxiliary: 
 export function postgresReader({ name, connections, catalog, methods, statementTimeoutMs }: ReaderContext): PostgresReader {
   const deadlineMs = statementTimeoutMs + deadlineGraceMs
   const sharedSettings = [`set local statement_timeout = ${statementTimeoutMs}`, ...transactionSettings]
-  const begin = ['begin read only', ...sharedSettings].join('; ')
   const isShared = (connection: PostgresConnection): boolean => !connections.pool.isOwn || connection.serverInfo.pooled
   const settingsFor = (connection: PostgresConnection): readonly string[] => (isShared(connection) ? sharedSettings : [])
+  const beginOn = (connection: PostgresConnection): PipelineStatement[] => ['begin read only', ...settingsFor(connection)].map(uncachedPart)
 
   async function statementOf(call: MethodCall, cache: TableMetadataCache, connection: PostgresConnection): Promise<Statement> {
     if (call.method === 'sql') return methods.sql(call)
@@ -62,36 +62,36 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     throw new HeadraceError('statement-refused', `A query may only read, but this statement writes to '${name}'.`, { cause: error })
   }
 
-  /** Runs one read. Returns null if the server has become read-only, in which case the caller must retry on another connection. */
+  /**
+   * Runs one read in a transaction that is rolled back, because even a view or a policy may change a setting of the session.
+   * Returns null if the server has become read-only, in which case the caller must retry on another connection.
+   */
   async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
     const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalog, connection)
-    const results = await connection.read([{ text, values, cacheable: false, rows, inOriginalZone }], 'read', deadlineMs)
-    return results === null ? null : read(results[0] ?? noResult)
+    const statement = { text, values, cacheable: false, rows, inOriginalZone }
+    const results = await connection.read([...beginOn(connection), statement, rollback], 'read', deadlineMs)
+    return results === null ? null : read(results.at(-2) ?? noResult)
   }
 
-  async function tryToRead(call: MethodCall): Promise<CallResult | null> {
+  async function onConnection<T>(attempt: (connection: PostgresConnection) => Promise<T | null>): Promise<T> {
     const connection = await connections.acquire()
     try {
-      if (!isShared(connection)) return await send(connection, call)
-      // A session that is shared with other clients is not set to read-only, so run the query in a read-only transaction.
-      await connection.script(begin, 'read', deadlineMs)
-      try {
-        return await send(connection, call)
-      } finally {
-        await connection.rollBack(deadlineMs)
-      }
+      const result = await attempt(connection)
+      if (result !== null) return result
     } catch (error) {
-      return throwReadError(error)
+      await connection.rollBack(deadlineMs)
+      throwReadError(error)
     } finally {
       connection.release()
     }
+    return onConnection(attempt)
   }
 
-  const read = async (call: MethodCall): Promise<CallResult> => (await tryToRead(call)) ?? read(call)
+  const read = (call: MethodCall): Promise<CallResult> => onConnection((connection) => send(connection, call))
 
   /** Runs one read after the statements of `settings`, in a transaction that is rolled back. Returns null like `send`. */
   async function sendWith(connection: PostgresConnection, ...[settings, call, probe]: ScopedRead): Promise<ScopedResult | null> {
-    const preamble = [...['begin read only', ...settingsFor(connection)].map(uncachedPart), ...settings.statements]
+    const preamble = [...beginOn(connection), ...settings.statements]
     // The metadata of a table must be read under the settings, so they cannot be in the same message as the statement.
     const isRaw = call.method === 'sql'
     if (!isRaw && (await connection.read(preamble, 'read', deadlineMs)) === null) return null
@@ -111,19 +111,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
     }
   }
 
-  async function tryToReadWith(...scoped: ScopedRead): Promise<ScopedResult | null> {
-    const connection = await connections.acquire()
-    try {
-      return await sendWith(connection, ...scoped)
-    } catch (error) {
-      await connection.rollBack(deadlineMs)
-      return throwReadError(error)
-    } finally {
-      connection.release()
-    }
-  }
-
-  const readWith = async (...scoped: ScopedRead): Promise<ScopedResult> => (await tryToReadWith(...scoped)) ?? readWith(...scoped)
+  const readWith = (...scoped: ScopedRead): Promise<ScopedResult> => onConnection((connection) => sendWith(connection, ...scoped))
 
   async function withRetry<T>(call: MethodCall, cache: TableMetadataCache, attempt: () => Promise<T>): Promise<T> {
     try {

@@ -248,6 +248,11 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     return app.query(outer, null)
   }
 
+  it('keeps a setting that a view makes from the next query', async () => {
+    const shop = await open(`${functions}; create view login as select set_tenant('ann')`)
+    expect(await load(shop, (shop, nested) => lastValue(shop, ['select * from login']).then(nested))).toBe('')
+  })
+
   it.each([
     ["md5('ann')", null],
     ["set_tenant('ann')", 'ann'],

@@ -48,6 +48,10 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   let layout: BoundTables | undefined
   try {
     layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
+    if (layout.readFallback !== null && !isAlone(first)) {
+      for (const { entry } of commands) attempt.runsAlone.set(entry.command, layout.readFallback)
+      return requeue(attempt, [commands])
+    }
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)

@@ -576,16 +576,28 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       const { handle, runExternal } = await openDatabase(
         'postgres',
         `${call === 'enter()' ? "create function enter() returns text return set_config('app.actor', 'ann', true);" : ''}
-      create view login as select ${call}; create table note (id integer, who text default current_setting('app.actor', true))`,
+      create view login as select 1 as id, ${call}; create table note (id integer, who text default current_setting('app.actor', true))`,
       )
       const shop = await startSteps({ note: table(handle, 'note') })
       await shop.alone(
-        async (_, { databases: { database } }) => accept(await database.sql`select * from login`),
+        async (_, { databases: { database } }) => accept(await database.selectIn('login', 'id', [1])),
         ({ note }) => note.insert({ id: 1 }),
       )
       expect(await runExternal('select who from note')).toEqual([{ who: '' }])
     },
   )
+
+  it('keeps a setting that a policy makes during a read from the other commands', async () => {
+    const schema = `create table doc (id integer primary key); insert into doc values (1);
+      create function enter() returns boolean language sql as $$ select set_config('app.actor', 'ann', true) <> '' $$;
+      create table note (id integer, who text default current_setting('app.actor', true))`
+    const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
+    await runExternal('alter table doc enable row level security, force row level security; create policy entered on doc using (enter())')
+    const shop = await startSteps({ doc: table<{ id: number }>(handle, 'doc').key('id'), note: table(handle, 'note') })
+    const write: Step = ({ note }) => note.insert({ id: 1 })
+    expect(await shop.batch(write, async ({ doc }) => accept(await doc.get(1)), write)).toEqual([null, { id: 1 }, null])
+    expect(await runExternal("select id from note where who <> ''")).toEqual([])
+  })
 
   it('keeps a setting that a nested domain makes from the next command', async () => {
     const { handle, runExternal } = await openDatabase(

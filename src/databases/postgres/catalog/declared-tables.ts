@@ -10,7 +10,7 @@ import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
-import { changesSettingsSql } from '../scopes/trigger-summary.ts'
+import { changesSettingsSql, withSetters } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
@@ -44,6 +44,9 @@ const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f
 /** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any function. */
 const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql}
   else exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql})) end`
+
+const readChangesSettings = `case when row_security_active(t.oid) then exists ((${policiesOf('t.oid')}) intersect (${settingExpressionsSql}))
+  or exists (${withSetters} select from setter where oid = any(${ownFunctionsOf(policiesOf('t.oid'))})) end`
 
 /** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */
 const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conkey, k.confkey) as pair (child, parent), pg_attribute a, pg_attribute b
@@ -123,7 +126,7 @@ const describeQuery = (
   'deferred', case when exists (select from pg_trigger where tginitdeferred) and ${writesOtherRows} then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
-  'changesSettings', ${writeChangesSettings},
+  'changesSettings', ${writeChangesSettings}, 'readChangesSettings', ${readChangesSettings},
   'rewritesWrites', relhasrules and relkind <> 'v',
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
@@ -146,6 +149,7 @@ interface TableDescription {
   readonly hasInheritors: boolean
   readonly isUtf8: boolean
   readonly changesSettings?: boolean
+  readonly readChangesSettings?: boolean | null
   readonly rewritesWrites: boolean
   readonly hasRowSecurity: boolean
   readonly hidesRows: boolean
@@ -198,6 +202,7 @@ export const tableCatalog: TableCatalog = {
       version: sideEffects !== null || cascades ? version + table.triggersVersion : version,
       descendants,
       changesSettings: table.changesSettings === true,
+      readChangesSettings: table.readChangesSettings === true,
       rewritesWrites: table.rewritesWrites,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,

@@ -71,13 +71,13 @@ export class CommandScope {
   #unreported = 0
   #hasAskedForTriggers = false
   #writes: MethodCall[] = []
-  /** True if the scope has run SQL of the app. Even a plain read may change a setting, through a view. */
-  #hasSql = false
+  /** True if the scope has run a statement of the app. Even a plain read may change a setting, through a view or a policy. */
+  #hasCalls = false
   #changesSettings = false
   #hasEnded = false
   #beganAtSavepoint = false
   #hasScopes = false
-  /** True if no check of the declared tables' versions has followed the last write or SQL. That check also covers the triggers. */
+  /** True if no check of the declared tables' versions has followed the last call. That check also covers the triggers. */
   #hasUnverifiedCall = false
   #hasUsedCheckedTables = false
   readonly #usedFacts = new Set<TriggerFacts>()
@@ -134,12 +134,9 @@ export class CommandScope {
     if (call.method !== 'sql') this.#recordPath(call, before)
     if (triggerMayChangePath) this.#path = null
     if (writes) this.#writes.push(call)
-    if (call.method === 'sql') this.#hasSql = true
-    if (writes || call.method === 'sql') {
-      this.#hasUnverifiedCall = true
-      if (!this.#hasAskedForTriggers && triggers.isDue) before.push(triggers.query)
-      this.#hasAskedForTriggers = true
-    }
+    this.#hasCalls = this.#hasUnverifiedCall = true
+    if (!this.#hasAskedForTriggers && triggers.isDue) before.push(triggers.query)
+    this.#hasAskedForTriggers = true
     if (!changesSettings) return { before, after: none }
     this.#changesSettings = true
     const unreported = isSettingStatement(call.parts) ? 1 : 0
@@ -193,7 +190,7 @@ export class CommandScope {
 
   #clear(): void {
     this.#writes = []
-    this.#hasSql = false
+    this.#hasCalls = false
     this.#hasUnverifiedCall = false
     this.#path = usualPath
     this.#pathsByTable.clear()
@@ -246,7 +243,7 @@ export class CommandScope {
 
   #restoreParts(): readonly PipelineStatement[] {
     const { sessionSettings, localSettings } = this.#context
-    const isNeeded = this.#changesSettings || (this.#useFacts().changesSettings && (this.#writes.length > 0 || this.#hasSql))
+    const isNeeded = this.#changesSettings || (this.#useFacts().changesSettings && this.#hasCalls)
     return isNeeded ? restoreParts(sessionSettings(), localSettings()) : none
   }
 }

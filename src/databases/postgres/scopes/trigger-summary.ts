@@ -25,7 +25,7 @@ const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} 
 const isOwnFunction = 'p.oid = any(array(select oid from pg_proc where oid >= 16384))'
 
 /** Defines `setter`: the user's functions that change a setting, themselves or through other functions. */
-const withSetters = String.raw`with recursive own as (
+export const withSetters = String.raw`with recursive own as (
   select oid, proname, prosrc, ${isSetter} as is_setter,
     case when prosrc = '' then array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) end as callees
   from pg_proc p where ${isOwnFunction}
