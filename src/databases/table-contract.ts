@@ -131,7 +131,7 @@ export interface TableSchema {
   readonly deferred?: 'keys' | 'triggers' | null
   /** True if a trigger or an expression of the table may change a setting. Even with `triggersSet`, its writes then keep their place. */
   readonly changesSettings?: boolean
-  /** True if a policy changes a setting. Commands then cannot share their reads. */
+  /** True if a policy may change a setting. Commands then cannot share their reads. */
   readonly readChangesSettings?: boolean
   /** False if the account may not lock the table's rows. */
   readonly isLockable?: boolean

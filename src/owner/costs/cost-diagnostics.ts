@@ -85,8 +85,11 @@ export function explainFallback({ reason, table, detail }: Fallback): Advice {
         remedy: 'Make all reads before the first write, and compute new values in the handler.',
       }
     case 'side-effects': {
-      if (detail?.includes('policy that changes'))
-        return { explanation: `It runs for one command at a time, because '${table}' ${detail}.`, remedy: 'Change no setting in a policy.' }
+      if (detail?.includes('policy that may change'))
+        return {
+          explanation: `It runs for one command at a time, because '${table}' ${detail}.`,
+          remedy: 'Change no setting in any policy or view.',
+        }
       const remedy = detail?.includes('TRIGGER privilege')
         ? "Grant the TRIGGER privilege on the table directly to the app's account, not through a role, and restart the app."
         : 'If a write reads and changes no other rows, list the columns that the database sets in the option `triggersSet` of table(). The list may be empty.'

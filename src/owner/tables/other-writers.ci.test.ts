@@ -590,9 +590,11 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
   it('keeps a setting that a policy makes during a read from the other commands', async () => {
     const schema = `create table doc (id integer primary key); insert into doc values (1);
       create function enter() returns boolean language sql as $$ select set_config('app.actor', 'ann', true) <> '' $$;
-      create table note (id integer, who text default current_setting('app.actor', true))`
+      create view login as select enter(); create table note (id integer, who text default current_setting('app.actor', true))`
     const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
-    await runExternal('alter table doc enable row level security, force row level security; create policy entered on doc using (enter())')
+    await runExternal(
+      'alter table doc enable row level security, force row level security; create policy entered on doc using ((table login))',
+    )
     const shop = await startSteps({ doc: table<{ id: number }>(handle, 'doc').key('id'), note: table(handle, 'note') })
     const write: Step = ({ note }) => note.insert({ id: 1 })
     expect(await shop.batch(write, async ({ doc }) => accept(await doc.get(1)), write)).toEqual([null, { id: 1 }, null])

@@ -10,7 +10,7 @@ import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
-import { changesSettingsSql, withSetters } from '../scopes/trigger-summary.ts'
+import { changesSettingsSql, readChangesSettingsSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
@@ -44,9 +44,6 @@ const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f
 /** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any function. */
 const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql}
   else exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql})) end`
-
-const readChangesSettings = `case when row_security_active(t.oid) then exists ((${policiesOf('t.oid')}) intersect (${settingExpressionsSql}))
-  or exists (${withSetters} select from setter where oid = any(${ownFunctionsOf(policiesOf('t.oid'))})) end`
 
 /** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */
 const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conkey, k.confkey) as pair (child, parent), pg_attribute a, pg_attribute b
@@ -126,7 +123,8 @@ const describeQuery = (
   'deferred', case when exists (select from pg_trigger where tginitdeferred) and ${writesOtherRows} then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
-  'changesSettings', ${writeChangesSettings}, 'readChangesSettings', ${readChangesSettings},
+  'changesSettings', ${writeChangesSettings},
+  'readChangesSettings', case when row_security_active(t.oid) then ${readChangesSettingsSql} end,
   'rewritesWrites', relhasrules and relkind <> 'v',
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')

@@ -65,7 +65,7 @@ export function hiddenTableCheckSql(call: TableCall): string | null {
   const columns = Object.entries(call.rows[0] ?? {}).flatMap(([column, value]) => (value instanceof RisingTime ? literal(column) : []))
   if (columns.length === 0) return null
   const factsOf = (oid: string): string => `select attname, atttypid, atttypmod, pg_get_expr(adbin, adrelid), relkind,
-      array(select pg_get_constraintdef(k.oid) from pg_constraint k where conrelid = attrelid and contype = 'c' order by 1),
+      array(select conname from pg_constraint where conrelid = attrelid and contype = 'c' order by 1),
       array(select polname from pg_policy where polrelid = attrelid order by 1),
       exists (select from pg_trigger where tgrelid = attrelid and not tgisinternal)
     from pg_attribute join pg_class t on t.oid = attrelid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)

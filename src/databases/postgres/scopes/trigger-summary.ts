@@ -25,7 +25,7 @@ const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} 
 const isOwnFunction = 'p.oid = any(array(select oid from pg_proc where oid >= 16384))'
 
 /** Defines `setter`: the user's functions that change a setting, themselves or through other functions. */
-export const withSetters = String.raw`with recursive own as (
+const withSetters = String.raw`with recursive own as (
   select oid, proname, prosrc, ${isSetter} as is_setter,
     case when prosrc = '' then array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) end as callees
   from pg_proc p where ${isOwnFunction}
@@ -34,14 +34,20 @@ export const withSetters = String.raw`with recursive own as (
   union select p.oid, p.proname from own p join setter s on case when prosrc = '' then s.oid = any(callees)
     when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
 
-/** The functions that a default, check, policy, domain, rule or view calls. */
-const calledByExpressions = `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass
-  and classid = any('{pg_attrdef,pg_constraint,pg_policy,pg_type,pg_rewrite}'::regclass[]))`
+const calledBy = (catalogs: string): string =>
+  `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass and classid = any('{${catalogs}}'::regclass[]))`
 
 const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
-export const changesSettingsSql = `(exists (${withSetters} select from setter where ${hasOwnTriggers} or oid = any(${calledByExpressions}))
-  or exists (${settingExpressionsSql})
-  or exists (select from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text like ${setConfigPattern}))`
+const hasSettingView = `exists (select from pg_rewrite
+  where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text like ${setConfigPattern})`
+
+export const changesSettingsSql = `(exists (${withSetters} select from setter
+    where ${hasOwnTriggers} or oid = any(${calledBy('pg_attrdef,pg_constraint,pg_policy,pg_type,pg_rewrite')}))
+  or exists (${settingExpressionsSql}) or ${hasSettingView})`
+
+/** True if a policy or a view changes a setting. A policy may reach any of them, through a subquery or a function. */
+export const readChangesSettingsSql = `(exists (${withSetters} select from setter where oid = any(${calledBy('pg_policy,pg_rewrite')}))
+  or exists (select from pg_policy where concat(polqual, polwithcheck) like ${setConfigPattern}) or ${hasSettingView})`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
 const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
