@@ -219,7 +219,9 @@ export class SpeculativeRun extends TableAccess {
       return row === null ? null : this.#copyOf(table, row)
     }
     const stored = found as readonly PredictedRow[]
-    const rows = own.length === 0 || stored.length > findRowsMax ? stored : this.#withOwnWrites(lookup, stored, own)
+    // A result above the limit is incomplete, so the effect of writes on it is unknown.
+    if (own.length > 0 && stored.length > findRowsMax) return this.#fallBack('own-write', table)
+    const rows = own.length === 0 ? stored : this.#withOwnWrites(lookup, stored, own)
     if (rows === null) return this.#fallBack('own-write', table)
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
   }

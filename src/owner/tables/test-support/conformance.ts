@@ -195,6 +195,11 @@ export function tablesOn(engine: Engine): void {
     }
     const tooMany = expect.stringMatching(/^table-limit: find\(\) on the table 'item' by tag matches more than 10000 rows/)
     expect(await shop.alone(find('a'))).toEqual([tooMany])
+    const removeAndFind: Step = async (tables) => {
+      remove(tables, null)
+      return reject(`found-${(await tables.item.find({ tag: 'a' })).length}`)
+    }
+    expect(await shop.batch(removeAndFind)).toEqual(['found-10000'])
     expect(await shop.batch(find('b'), find('a'), find('c'), remove, find('a'))).toEqual([1, tooMany, 0, null, 10_000])
   })
 
