@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { codeOf, errorOf, rowsOf, temporaryFolder } from '../../test/support/apps.ts'
 import { partitionOfValue } from '../app/routing.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
-import { accept, command, defineApp, followUp } from '../index.ts'
+import { accept, command, defineApp, followUp, query } from '../index.ts'
 import { forward } from '../link/forward.ts'
 import { accountIn, bank, start } from './test-support/bank.ts'
 
@@ -171,6 +171,31 @@ describe('a follow-up for another partition', () => {
     cpSync(copy, join(dataDir, 'partition-0'), { recursive: true })
     await send(1, 5)
   })
+})
+
+it("a cached query may call another partition's query only if its result expires", async () => {
+  const input = z.object({ shop: z.string(), of: z.string().default('') })
+  const name = query('name', { input, load: ({ shop }) => shop })
+  const load = async ({ of }: { of: string }): Promise<string> => {
+    await Promise.resolve()
+    return app.query(name, { shop: of })
+  }
+  const key = ({ shop, of }: z.output<typeof input>) => `${shop}/${of}`
+  const cached = query('cached', { input, key, load })
+  const expiring = query('expiring', { input, key, ttlMs: 100, load })
+  const uncached = query('uncached', { input, load })
+  const options = { partitions: 2, partitionBy: 'shop', dataDir: temporaryFolder() }
+  const { app } = await start({ app: defineApp({ name: 'shop', commands: [], queries: [name, cached, expiring, uncached], ...options }) })
+  const across = { shop: first, of: second }
+  // The calls overlap, so that each must be told from the refused one.
+  const [refusal, ...results] = await Promise.all([
+    errorOf(app.query(cached, across)),
+    app.query(cached, { shop: first, of: first }),
+    app.query(expiring, across),
+    app.query(uncached, across),
+  ])
+  expect(refusal.message).toContain("Query 'cached' has a key, and calls query 'name' of another partition")
+  expect(results).toEqual([first, second, second])
 })
 
 it('a start that does not fit the files is refused with the remedy, and creates nothing', async () => {

@@ -19,6 +19,7 @@ import type { CommandMessage, Link, NodeAddress, QueryMessage, Settled, Taken } 
 import { forward } from '../link/forward.ts'
 import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/abortable-wait.ts'
+import { refuseOtherPartition } from '../owner/queries/cached-loads.ts'
 import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
 import type { OpenAppOptions, RunningApp } from '../cluster/open-app.ts'
@@ -246,7 +247,9 @@ export class HeadraceApp implements App {
     options: Omit<SubmitOptions, 'id'> = {},
   ): Promise<Result> {
     checkCall('query()', 'query', query, options)
-    return JSON.parse(await this.link.ask(this.#queryMessage(query.name, input, options), options.signal)) as Result
+    const message = this.#queryMessage(query.name, input, options)
+    refuseOtherPartition(this.name, message)
+    return JSON.parse(await this.link.ask(message, options.signal)) as Result
   }
 
   watch<Name extends string, Input, Output, Result>(
