@@ -139,6 +139,13 @@ export interface QueryMessage extends Sender {
   readonly silences?: number | undefined
   /** The partition whose database the reader uses, if each partition has its own. */
   readonly partition?: number | undefined
+  /**
+   * The key under which the result will be cached or watched. The load runs the schemas again, and they may look up data
+   * that has changed. If their output has another key, the load fails with 'watch-outdated'.
+   */
+  readonly cacheKey?: string | undefined
+  /** The name of the cached query that has called this one, directly or not. See `owner/queries/cached-loads.ts`. */
+  readonly cachedCaller?: string | undefined
 }
 
 export interface WatchMessage extends QueryMessage, WatchFields {}

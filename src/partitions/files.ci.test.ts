@@ -182,10 +182,15 @@ it("a cached query may call another partition's query only if its result expires
   }
   const key = ({ shop, of }: z.output<typeof input>) => `${shop}/${of}`
   const cached = query('cached', { input, key, load })
-  const expiring = query('expiring', { input, key, ttlMs: 100, load })
+  const expiring = query('expiring', { input, key, ttlMs: 60_000, load })
   const uncached = query('uncached', { input, load })
+  const indirect = [uncached, expiring].map((inner) =>
+    query(`via.${inner.name}`, { input, key, load: (each): Promise<unknown> => app.query(inner, each) }),
+  )
+  const watching = query('watching', { input, key, load: async (each): Promise<unknown> => app.watch(expiring, each).next() })
+  const queries = [name, cached, expiring, uncached, ...indirect, watching]
   const options = { partitions: 2, partitionBy: 'shop', dataDir: temporaryFolder() }
-  const { app } = await start({ app: defineApp({ name: 'shop', commands: [], queries: [name, cached, expiring, uncached], ...options }) })
+  const { app } = await start({ app: defineApp({ name: 'shop', commands: [], queries, ...options }) })
   const across = { shop: first, of: second }
   // The calls overlap, so that each must be told from the refused one.
   const [refusal, ...results] = await Promise.all([
@@ -196,6 +201,11 @@ it("a cached query may call another partition's query only if its result expires
   ])
   expect(refusal.message).toContain("Query 'cached' has a key, and calls query 'name' of another partition")
   expect(results).toEqual([first, second, second])
+  for (const outer of indirect) {
+    expect((await errorOf(app.query(outer, across))).message).toContain(`Query '${outer.name}' has a key, and calls query 'name'`)
+    expect(await app.query(outer, { shop: first, of: first })).toBe(first)
+  }
+  expect((await errorOf(app.query(watching, across))).message).toContain("Query 'watching' has a key, and watches")
 })
 
 it('a start that does not fit the files is refused with the remedy, and creates nothing', async () => {

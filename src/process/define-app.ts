@@ -19,7 +19,7 @@ import type { CommandMessage, Link, NodeAddress, QueryMessage, Settled, Taken } 
 import { forward } from '../link/forward.ts'
 import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/abortable-wait.ts'
-import { refuseOtherPartition } from '../owner/queries/cached-loads.ts'
+import { refuseWatchInCachedLoad, withCachedCaller } from '../owner/queries/cached-loads.ts'
 import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
 import type { OpenAppOptions, RunningApp } from '../cluster/open-app.ts'
@@ -247,8 +247,7 @@ export class HeadraceApp implements App {
     options: Omit<SubmitOptions, 'id'> = {},
   ): Promise<Result> {
     checkCall('query()', 'query', query, options)
-    const message = this.#queryMessage(query.name, input, options)
-    refuseOtherPartition(this.name, message)
+    const message = withCachedCaller(this.name, this.#queryMessage(query.name, input, options))
     return JSON.parse(await this.link.ask(message, options.signal)) as Result
   }
 
@@ -258,6 +257,7 @@ export class HeadraceApp implements App {
     options: Omit<SubmitOptions, 'id'> = {},
   ): AsyncIterableIterator<Result> {
     checkCall('watch()', 'query', query, options)
+    refuseWatchInCachedLoad(this.name, query.name)
     this.#lifetime.throwIfClosed()
     return iterateResults({
       subscriptions: this.#subscriptions,

@@ -57,7 +57,7 @@ export class WatchService {
     if (this.#source.isBypassed(cacheKey)) watched.invalidate(performance.now())
     if (poll === undefined) return { key, resultId: watched.resultId }
     if (!poll.waits) this.#pacer.allowFirstResult()
-    const reply = await watched.poll(message, poll, signal)
+    const reply = await watched.poll({ ...message, cacheKey }, poll, signal)
     this.#pacer.charge(requestCostMs(reply.result?.body.length))
     return reply
   }

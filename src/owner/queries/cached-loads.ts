@@ -1,7 +1,7 @@
 /**
  * With shards or files, a command invalidates only the results of its own partition. So a cached query must not call a query
- * of another partition, unless its `ttlMs` says how old a result may be. Tracking the caller slows down every promise of the
- * process, so it is on only while such a query loads.
+ * of another partition, even through further queries, unless its `ttlMs` says how old a result may be. Tracking the caller
+ * slows down every promise of the process, so it is on only while such a query loads.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Definition } from '../../app/definition.ts'
@@ -22,8 +22,9 @@ export function trackCachedLoads(definition: Definition, loader: QueryLoader): Q
   return {
     load(message, timeoutMs) {
       const { key, ttlMs } = definition.queries.get(message.query)?.definition ?? {}
-      if (key === undefined || ttlMs !== undefined) return loader.load(message, timeoutMs)
-      const load = { definition, query: message.query }
+      const query = message.cachedCaller ?? (key !== undefined && ttlMs === undefined ? message.query : undefined)
+      if (query === undefined) return loader.load(message, timeoutMs)
+      const load = { definition, query }
       active.add(load)
       return storage
         .run(load, () => loader.load(message, timeoutMs))
@@ -34,15 +35,30 @@ export function trackCachedLoads(definition: Definition, loader: QueryLoader): Q
   }
 }
 
-/** Throws 'app-invalid' if a cached query is calling, and the message may go to another partition of its app. */
-export function refuseOtherPartition(app: string, message: QueryMessage): void {
-  const load = storage.getStore()
-  if (!active.has(load) || load?.definition.name !== app) return
+/** Adds the name of the cached query that is calling, if any. Throws 'app-invalid' if the message may then go to another partition. */
+export function withCachedCaller(app: string, message: QueryMessage): QueryMessage {
+  const load = callingLoad(app)
+  if (load === undefined) return message
   const { partition, queries } = load.definition
   const value = routingValueIn(queries.get(message.query)?.definition.partitionBy, message)
-  if (value !== null && partitionOfValue(value, partition?.count ?? 1) === partition?.index) return
-  throw new HeadraceError(
+  if (value !== null && partitionOfValue(value, partition?.count ?? 1) === partition?.index) return { ...message, cachedCaller: load.query }
+  throw refusal(load, `calls query '${message.query}' of another partition`)
+}
+
+/** Throws 'app-invalid' if a cached query is calling. A watched result is shared, so its origin is unknown. */
+export function refuseWatchInCachedLoad(app: string, query: string): void {
+  const load = callingLoad(app)
+  if (load !== undefined) throw refusal(load, `watches query '${query}', which may read another partition`)
+}
+
+function callingLoad(app: string): CachedLoad | undefined {
+  const load = storage.getStore()
+  return active.has(load) && load?.definition.name === app ? load : undefined
+}
+
+function refusal({ query }: CachedLoad, action: string): HeadraceError {
+  return new HeadraceError(
     'app-invalid',
-    `Query '${load.query}' has a key, and calls query '${message.query}' of another partition, whose commands cannot invalidate that key. Leave the key out, or set ttlMs to the age that a result may reach.`,
+    `Query '${query}' has a key, and ${action}, whose commands cannot invalidate that key. Leave the key out, or set ttlMs to the age that a result may reach.`,
   )
 }

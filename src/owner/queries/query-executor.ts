@@ -19,7 +19,7 @@ interface Arguments {
 
 export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
   return {
-    async load({ query: name, input: text, tenant, caller: callerText, silences = 0 }, timeoutMs) {
+    async load({ query: name, input: text, tenant, caller: callerText, silences = 0, cacheKey }, timeoutMs) {
       readers.observeTimeouts(silences)
       const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
@@ -27,6 +27,8 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
       const validate = async (): Promise<Arguments> => {
         const caller: unknown = await validateCaller(`query '${name}'`, schema, callerText, timeoutMs)
         const value = await validateInput(`query '${name}'`, input, JSON.parse(text), timeoutMs)
+        if (cacheKey !== undefined && key?.(value, { tenant, caller: caller as never }) !== cacheKey)
+          throw new HeadraceError('watch-outdated')
         return { value, identity: key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name) }
       }
       const first = await validate()

@@ -19,6 +19,7 @@ import { sqlite } from '../../entries/sqlite.ts'
 import type { DecidingHome } from '../../home/contract.ts'
 import { accept, type AnyQuery, type App, type AppOptions, command, defineApp, query, type RunContext } from '../../index.ts'
 import { HeadraceApp } from '../../process/define-app.ts'
+import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Queries } from './query-service.ts'
 
@@ -177,6 +178,40 @@ describe('a caller whose signal aborted before its query began', () => {
 })
 
 describe('a query with a key', () => {
+  describe('whose caller schema looks up a team that changes', () => {
+    const [ann, bob] = [{ caller: 'ann' }, { caller: 'bob' }]
+    async function teamApp(teamOfAnn: () => string) {
+      let version = 0
+      const note = query('note', {
+        input: z.object({}),
+        caller: z.string().transform(async (user) => (user === 'ann' ? teamOfAnn() : 'red')),
+        key: (_, { caller }) => caller,
+        load: (_, __, { caller }) => `${caller} ${version}`,
+      })
+      const edit = command('edit', { input: z.object({}), key: () => 'red', invalidates: () => ['red'], run: () => accept(++version) })
+      return { app: await appOf([note], { commands: [edit] } as AppOptions), note, edit }
+    }
+
+    it("never caches or shares the new team's result under the old team's key", async () => {
+      let lookups = 0
+      const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : 'blue'))
+      expect(await Promise.all([app.query(note, {}, ann), app.query(note, {}, bob)])).toEqual(['blue 0', 'red 0'])
+      expect(await app.query(note, {}, bob)).toBe('red 0')
+    })
+
+    it("never sends the new team's result to the old team's watchers", async () => {
+      let team = 'red'
+      const { app, note, edit } = await teamApp(() => team)
+      const [ofAnn, ofBob] = [app.watch(note, {}, ann), app.watch(note, {}, bob)]
+      expect([(await ofAnn.next()).value, (await ofBob.next()).value]).toEqual(['red 0', 'red 0'])
+      // The poll that waits for the next result is sent in Ann's name.
+      await pause(50)
+      team = 'blue'
+      await app.submit(edit, {})
+      expect([(await ofBob.next()).value, (await ofAnn.next()).value]).toEqual(['red 1', 'blue 1'])
+    })
+  })
+
   it.each([[''], ['x'.repeat(513)], [7 as never]])(
     'cannot have the key %j, so a command that invalidates it fails and writes nothing',
     async (key) => {

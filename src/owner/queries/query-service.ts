@@ -173,6 +173,8 @@ export class Queries implements QuerySource {
     const { definition, name } = query
     const timeoutMs = this.#timeoutOf(query)
     if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
+    // A cached result with `ttlMs` may come from another partition, which only a load can show.
+    if (message.cachedCaller !== undefined && definition.ttlMs !== undefined) return this.#loader.load(message, timeoutMs)
     const key = await this.#keyOf(query, message)
     const freshness = this.waitUntilFresh(`query '${name}'`, timeoutMs)
     if (freshness !== null) await freshness
@@ -181,13 +183,14 @@ export class Queries implements QuerySource {
     if (isCalledByRankedRun()) return this.#cache.peek(name, key) ?? this.#loader.load(message, timeoutMs)
     const options = { hardTimeoutMs: timeoutMs, loadTimeoutMs: timeoutMs, ttlMs: definition.ttlMs ?? resultTtlMsDefault }
     const load = (): Promise<string> =>
-      this.#loader.load(message, timeoutMs).catch((error: unknown) => {
+      this.#loader.load({ ...message, cacheKey: key }, timeoutMs).catch((error: unknown) => {
         if (HeadraceError.is(error)) loadErrors.add(error)
         throw error
       })
     try {
       return await this.#cache.get(name, key, load, options)
     } catch (error) {
+      if (HeadraceError.is(error) && error.code === 'watch-outdated') return this.#loader.load(message, timeoutMs)
       if (!HeadraceError.is(error) || error.code !== 'cache-load-timeout' || loadErrors.has(error)) throw error
       throw new HeadraceError('query-timeout', `The query '${name}' did not finish within ${timeoutMs} ms.`)
     }
