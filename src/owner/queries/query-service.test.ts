@@ -178,13 +178,21 @@ describe('a caller whose signal aborted before its query began', () => {
 })
 
 describe('a query with a key', () => {
+  it('loads with its input as it was before key() changed it', async () => {
+    const host = query('host', { input: z.array(z.string()), key: (labels) => labels.reverse().join('/'), load: (labels) => labels })
+    expect(await (await appOf([host])).query(host, ['a', 'b'])).toEqual(['a', 'b'])
+  })
+
   describe('whose caller schema looks up a team that changes', () => {
     const [ann, bob] = [{ caller: 'ann' }, { caller: 'bob' }]
     async function teamApp(teamOfAnn: () => string) {
       let version = 0
       const note = query('note', {
         input: z.object({}),
-        caller: z.string().transform(async (user) => (user === 'ann' ? teamOfAnn() : 'red')),
+        caller: z
+          .string()
+          .transform(async (user) => (user === 'ann' ? teamOfAnn() : 'red'))
+          .pipe(z.string().min(1)),
         key: (_, { caller }) => caller,
         load: (_, __, { caller }) => `${caller} ${version}`,
       })
@@ -197,6 +205,12 @@ describe('a query with a key', () => {
       const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : 'blue'))
       expect(await Promise.all([app.query(note, {}, ann), app.query(note, {}, bob)])).toEqual(['blue 0', 'red 0'])
       expect(await app.query(note, {}, bob)).toBe('red 0')
+    })
+
+    it('refuses only the caller who has lost access, although another caller shares the load', async () => {
+      let lookups = 0
+      const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : ''))
+      expect(await Promise.all([codeOf(app.query(note, {}, ann)), app.query(note, {}, bob)])).toEqual(['caller-refused', 'red 0'])
     })
 
     it("never sends the new team's result to the old team's watchers", async () => {

@@ -16,7 +16,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { nearestWord } from '../../std/text/nearest-word.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
-import type { QuerySource } from '../../watch/contract.ts'
+import { isCallerError, type QuerySource } from '../../watch/contract.ts'
 import { abortable } from '../abortable-wait.ts'
 import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
@@ -182,16 +182,21 @@ export class Queries implements QuerySource {
     // A shared load lacks the caller's rank, so it might wait for the caller's connection.
     if (isCalledByRankedRun()) return this.#cache.peek(name, key) ?? this.#loader.load(message, timeoutMs)
     const options = { hardTimeoutMs: timeoutMs, loadTimeoutMs: timeoutMs, ttlMs: definition.ttlMs ?? resultTtlMsDefault }
-    const load = (): Promise<string> =>
-      this.#loader.load({ ...message, cacheKey: key }, timeoutMs).catch((error: unknown) => {
+    let isOwnLoad = false
+    const load = (): Promise<string> => {
+      isOwnLoad = true
+      return this.#loader.load({ ...message, cacheKey: key }, timeoutMs).catch((error: unknown) => {
         if (HeadraceError.is(error)) loadErrors.add(error)
         throw error
       })
+    }
     try {
       return await this.#cache.get(name, key, load, options)
     } catch (error) {
-      if (HeadraceError.is(error) && error.code === 'watch-outdated') return this.#loader.load(message, timeoutMs)
-      if (!HeadraceError.is(error) || error.code !== 'cache-load-timeout' || loadErrors.has(error)) throw error
+      if (!HeadraceError.is(error)) throw error
+      // The key has changed, or the shared load has refused another caller.
+      if (error.code === 'watch-outdated' || (!isOwnLoad && isCallerError(error))) return this.#loader.load(message, timeoutMs)
+      if (error.code !== 'cache-load-timeout' || loadErrors.has(error)) throw error
       throw new HeadraceError('query-timeout', `The query '${name}' did not finish within ${timeoutMs} ms.`)
     }
   }
