@@ -16,6 +16,7 @@ import { Authenticator } from '../owner/authenticator.ts'
 import { checkSchedules } from '../owner/follow-ups/schedules.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { Queries } from '../owner/queries/query-service.ts'
+import { trackCachedLoads } from '../owner/queries/cached-loads.ts'
 import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
 import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -121,7 +122,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
   } = options
   const openLoader = async (): Promise<QueryLoader> => {
     if (checksTables) await checkTables(options)
-    return open()
+    return trackCachedLoads(definition, await open())
   }
   const services = { ...baseServices, ...componentOperations(), databases: databasesOperation(definition.databases) }
   const authenticator = new Authenticator(identify, definition.options.queriesMax)

@@ -188,8 +188,8 @@ it("a cached query may call another partition's query only if its result expires
     query(`via.${inner.name}`, { input, key, load: (each): Promise<unknown> => app.query(inner, each) }),
   )
   const watching = query('watching', { input, key, load: async (each): Promise<unknown> => app.watch(expiring, each).next() })
-  const guarded = query('guarded', { input: input.refine(async (each) => (await load(each)) !== ''), key, load: () => 'allowed' })
-  const queries = [guarded, name, cached, expiring, uncached, ...indirect, watching]
+  const inSchema = query('in.schema', { input: input.transform(load), key: () => 'fixed', load: (value) => value })
+  const queries = [inSchema, name, cached, expiring, uncached, ...indirect, watching]
   const options = { partitions: 2, partitionBy: 'shop', dataDir: temporaryFolder() }
   const { app } = await start({ app: defineApp({ name: 'shop', commands: [], queries, ...options }) })
   const across = { shop: first, of: second }
@@ -202,7 +202,7 @@ it("a cached query may call another partition's query only if its result expires
   ])
   expect(refusal.message).toContain("Query 'cached' has a key, and calls query 'name' of another partition")
   expect(results).toEqual([first, second, second])
-  expect(await app.query(guarded, across)).toBe('allowed')
+  expect((await errorOf(app.query(inSchema, across))).message).toContain("Query 'in.schema' has a key")
   for (const outer of indirect) {
     expect((await errorOf(app.query(outer, across))).message).toContain(`Query '${outer.name}' has a key, and calls query 'name'`)
     expect(await app.query(outer, { shop: first, of: first })).toBe(first)

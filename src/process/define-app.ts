@@ -169,7 +169,7 @@ export class HeadraceApp implements App {
           const location = { ...locationOf({ dataDir, databases }, partition), statementTimeoutMs: options.statementTimeoutMs }
           const opened = readers.get(partition) ?? (await openReaders(location))
           readers.set(partition, opened)
-          return createQueryLoader(definition, opened, partition)
+          return createQueryLoader(definition, opened)
         },
       })
       return { owner, readers }

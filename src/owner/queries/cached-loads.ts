@@ -1,43 +1,37 @@
 /**
  * With shards or files, a command invalidates only the results of its own partition. So a cached query must not call a query
- * of another partition, even through further queries, unless it has a `ttlMs`. Tracking the caller
+ * of another partition, even from a schema or through further queries, unless it has a `ttlMs`. Tracking the caller
  * slows down every promise of the process, so it is on only while such a query loads.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Definition } from '../../app/definition.ts'
 import { partitionOfValue, routingValueIn } from '../../app/routing.ts'
-import type { QueryMessage } from '../../link/contract.ts'
+import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+
+interface CachedLoad {
+  readonly definition: Definition
+  readonly query: string
+}
 
 const storage = new AsyncLocalStorage<CachedLoad>()
 const active = new Set<CachedLoad | undefined>()
 
-export class CachedLoad {
-  readonly definition: Definition
-  readonly partition: number
-  /** The name of the cached query. */
-  readonly query: string
-
-  /** Returns null if the load may call any query. `partition` is undefined unless each partition has its own database. */
-  static begin(definition: Definition, partition: number | undefined, message: QueryMessage): CachedLoad | null {
-    const { key, ttlMs } = definition.queries.get(message.query)?.definition ?? {}
-    const query = message.cachedCaller ?? (key !== undefined && ttlMs === undefined ? message.query : undefined)
-    return partition === undefined || query === undefined ? null : new CachedLoad(definition, partition, query)
-  }
-
-  private constructor(definition: Definition, partition: number, query: string) {
-    this.definition = definition
-    this.partition = partition
-    this.query = query
-    active.add(this)
-  }
-
-  run<T>(load: () => T): T {
-    return storage.run(this, load)
-  }
-
-  end(): void {
-    if (active.delete(this) && active.size === 0) storage.disable()
+export function trackCachedLoads(definition: Definition, loader: QueryLoader): QueryLoader {
+  if (definition.partition === undefined) return loader
+  return {
+    load(message, timeoutMs) {
+      const { key, ttlMs } = definition.queries.get(message.query)?.definition ?? {}
+      const query = message.cachedCaller ?? (key !== undefined && ttlMs === undefined ? message.query : undefined)
+      if (query === undefined) return loader.load(message, timeoutMs)
+      const load = { definition, query }
+      active.add(load)
+      return storage
+        .run(load, () => loader.load(message, timeoutMs))
+        .finally(() => {
+          if (active.delete(load) && active.size === 0) storage.disable()
+        })
+    },
   }
 }
 
@@ -45,9 +39,9 @@ export class CachedLoad {
 export function withCachedCaller(app: string, message: QueryMessage): QueryMessage {
   const load = callingLoad(app)
   if (load === undefined) return message
-  const { partitions = 1, queries } = load.definition
+  const { partition, queries } = load.definition
   const value = routingValueIn(queries.get(message.query)?.definition.partitionBy, message)
-  if (value !== null && partitionOfValue(value, partitions) === load.partition) return { ...message, cachedCaller: load.query }
+  if (value !== null && partitionOfValue(value, partition?.count ?? 1) === partition?.index) return { ...message, cachedCaller: load.query }
   throw refusal(load, `calls query '${message.query}' of another partition`)
 }
 

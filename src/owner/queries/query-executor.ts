@@ -1,5 +1,5 @@
 /** Runs the `load` of queries in this process, on read-only connections. A query with `tables` reads one snapshot of each database. */
-import { isDeepStrictEqual } from 'node:util'
+import { inspect } from 'node:util'
 import type { Identity } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
 import { validateInput, validateCaller } from '../../app/validate.ts'
@@ -11,29 +11,38 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
-import { CachedLoad } from './cached-loads.ts'
 import { isCalledByRankedRun, RunRank } from './run-ranks.ts'
 
 interface Arguments {
   readonly value: unknown
-  readonly identity: unknown
+  readonly caller: unknown
 }
 
-/** `partition` is the index of the partition whose own database the readers use. */
-export function createQueryLoader(definition: Definition, readers: Readers, partition?: number): QueryLoader {
+/** Unlike JSON, this text can be made of any value that a schema returns. */
+const contentOf = (args: Arguments): string =>
+  inspect(args, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true, breakLength: Number.POSITIVE_INFINITY })
+
+export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
   return {
-    async load(message, timeoutMs) {
-      const { query: name, input: text, tenant, caller: callerText, silences = 0, cacheKey } = message
+    async load({ query: name, input: text, tenant, caller: callerText, silences = 0, cacheKey }, timeoutMs) {
       readers.observeTimeouts(silences)
-      const query = definition.queries.get(name)
+      const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
       const { input, caller: schema, databases: handles = {}, tables, key, load } = query.definition
-      const validate = async (): Promise<Arguments> => {
+      const runSchemas = async (): Promise<Arguments> => {
         const caller: unknown = await validateCaller(`query '${name}'`, schema, callerText, timeoutMs)
-        const value = await validateInput(`query '${name}'`, input, JSON.parse(text), timeoutMs)
-        if (cacheKey !== undefined && key?.(copyOf(value), { tenant, caller: copyOf(caller) as never }) !== cacheKey)
-          throw new HeadraceError('watch-outdated')
-        return { value, identity: key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name) }
+        return { caller, value: await validateInput(`query '${name}'`, input, JSON.parse(text), timeoutMs) }
+      }
+      const validate = async (): Promise<Arguments> => {
+        const args = await runSchemas()
+        if (cacheKey === undefined) return args
+        const before = contentOf(args)
+        if (key?.(args.value, { tenant, caller: args.caller as never }) !== cacheKey) throw new HeadraceError('watch-outdated')
+        if (contentOf(args) === before) return args
+        // `key` has changed its arguments, for example by sorting a list, and `load` must not see that.
+        const unchanged = await runSchemas()
+        if (contentOf(unchanged) !== before) throw new HeadraceError('watch-outdated')
+        return unchanged
       }
       const first = await validate()
       const failed = (what: string, cause: unknown): HeadraceError =>
@@ -45,13 +54,12 @@ export function createQueryLoader(definition: Definition, readers: Readers, part
       let isOver = false
       let run: QueryRun | undefined
       let rank = isCalledByRankedRun() ? new RunRank(readers.rankPermits) : null
-      const cachedLoad = CachedLoad.begin(definition, partition, message)
-      const loadOnce = ({ value, identity }: Arguments, { database }: QueryRun): unknown => {
+      const loadOnce = ({ value, caller }: Arguments, { database }: QueryRun): unknown => {
+        const identity = key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name)
         const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, database)
         for (const [each, handle] of Object.entries(handles)) databases[each] = database(handle.name)
         const call = (): unknown => load(value, databases as never, identity as never)
-        const callWithRank = (): unknown => (rank === null ? call() : rank.run(call))
-        return cachedLoad === null ? callWithRank() : cachedLoad.run(callWithRank)
+        return rank === null ? call() : rank.run(call)
       }
       // The outcome of a lost run is discarded. The next run has a rank, and arguments that no run has changed.
       const loadToEnd = async (args: Arguments): Promise<unknown> => {
@@ -76,7 +84,6 @@ export function createQueryLoader(definition: Definition, readers: Readers, part
         isOver = true
         run?.close()
         rank?.end()
-        cachedLoad?.end()
       }
       try {
         return stringifyWithoutLoss(result) ?? 'null'
@@ -84,16 +91,6 @@ export function createQueryLoader(definition: Definition, readers: Readers, part
         throw failed('returned a result that cannot be serialized as JSON (a BigInt needs String())', error)
       }
     },
-  }
-}
-
-/** Keeps the changes that `key` makes, such as sorting a list, from `load`. A value that has no exact copy is returned itself. */
-function copyOf(value: unknown): unknown {
-  try {
-    const copy = structuredClone(value)
-    return isDeepStrictEqual(copy, value) ? copy : value
-  } catch {
-    return value
   }
 }
 

@@ -179,8 +179,14 @@ describe('a caller whose signal aborted before its query began', () => {
 
 describe('a query with a key', () => {
   it('loads with its input as it was before key() changed it', async () => {
-    const host = query('host', { input: z.array(z.string()), key: (labels) => labels.reverse().join('/'), load: (labels) => labels })
-    expect(await (await appOf([host])).query(host, ['a', 'b'])).toEqual(['a', 'b'])
+    const host = query('host', {
+      input: z.object({ labels: z.array(z.string()), url: z.string().transform((text) => new URL(text)) }),
+      key: ({ labels, url }) => Object.assign(url, { pathname: labels.reverse().join('/') }).href,
+      load: ({ labels, url }) => [...labels, url.pathname],
+    })
+    const [app, input] = [await appOf([host]), { labels: ['a', 'b'], url: 'app://host/c' }]
+    expect(await app.query(host, input)).toEqual(['a', 'b', '/c'])
+    expect((await app.watch(host, input).next()).value).toEqual(['a', 'b', '/c'])
   })
 
   describe('whose caller schema looks up a team that changes', () => {

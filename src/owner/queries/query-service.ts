@@ -172,9 +172,8 @@ export class Queries implements QuerySource {
   async #resolve(query: AnyQuery, message: QueryMessage): Promise<string> {
     const { definition, name } = query
     const timeoutMs = this.#timeoutOf(query)
-    if (definition.key === undefined) return this.#loader.load(message, timeoutMs)
-    // A cached result with `ttlMs` may come from another partition, which only a load can show.
-    if (message.cachedCaller !== undefined && definition.ttlMs !== undefined) return this.#loader.load(message, timeoutMs)
+    // Only a load shows whether the result for a cached caller comes from another partition.
+    if (definition.key === undefined || message.cachedCaller !== undefined) return this.#loader.load(message, timeoutMs)
     const key = await this.#keyOf(query, message)
     const freshness = this.waitUntilFresh(`query '${name}'`, timeoutMs)
     if (freshness !== null) await freshness
