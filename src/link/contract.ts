@@ -139,10 +139,7 @@ export interface QueryMessage extends Sender {
   readonly silences?: number | undefined
   /** The partition whose database the reader uses, if each partition has its own. */
   readonly partition?: number | undefined
-  /**
-   * The key under which the result will be cached or watched. The load runs the schemas again, and they may look up data
-   * that has changed. If their output has another key, the load fails with 'watch-outdated'.
-   */
+  /** The key under which the result will be cached or watched. See `owner/queries/load-arguments.ts`. */
   readonly cacheKey?: string | undefined
   /** The name of the cached query that has called this one, directly or not. See `owner/queries/cached-loads.ts`. */
   readonly cachedCaller?: string | undefined

@@ -1,8 +1,6 @@
 /** Runs the `load` of queries in this process, on read-only connections. A query with `tables` reads one snapshot of each database. */
-import { inspect } from 'node:util'
 import type { Identity } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
-import { validateInput, validateCaller } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { unwrapOrmError } from '../../databases/failure-contract.ts'
 import type { QueryRun, Readers } from '../../home/contract.ts'
@@ -11,40 +9,18 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
+import { type LoadArguments, loadArgumentsOf } from './load-arguments.ts'
 import { isCalledByRankedRun, RunRank } from './run-ranks.ts'
-
-interface Arguments {
-  readonly value: unknown
-  readonly caller: unknown
-}
-
-/** Unlike JSON, this text can be made of any value that a schema returns. */
-const contentOf = (args: Arguments): string =>
-  inspect(args, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true, breakLength: Number.POSITIVE_INFINITY })
 
 export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
   return {
-    async load({ query: name, input: text, tenant, caller: callerText, silences = 0, cacheKey }, timeoutMs) {
+    async load(message, timeoutMs) {
+      const { query: name, tenant, silences = 0 } = message
       readers.observeTimeouts(silences)
       const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
-      const { input, caller: schema, databases: handles = {}, tables, key, load } = query.definition
-      const runSchemas = async (): Promise<Arguments> => {
-        const caller: unknown = await validateCaller(`query '${name}'`, schema, callerText, timeoutMs)
-        return { caller, value: await validateInput(`query '${name}'`, input, JSON.parse(text), timeoutMs) }
-      }
-      const validate = async (): Promise<Arguments> => {
-        const args = await runSchemas()
-        if (cacheKey === undefined) return args
-        const before = contentOf(args)
-        if (key?.(args.value, { tenant, caller: args.caller as never }) !== cacheKey) throw new HeadraceError('watch-outdated')
-        if (contentOf(args) === before) return args
-        // `key` has changed its arguments, for example by sorting a list, and `load` must not see that.
-        const unchanged = await runSchemas()
-        if (contentOf(unchanged) !== before) throw new HeadraceError('watch-outdated')
-        return unchanged
-      }
-      const first = await validate()
+      const { databases: handles = {}, tables, key, load } = query.definition
+      const first = await loadArgumentsOf(query, message, timeoutMs)
       const failed = (what: string, cause: unknown): HeadraceError =>
         HeadraceError.is(cause)
           ? cause
@@ -54,7 +30,7 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
       let isOver = false
       let run: QueryRun | undefined
       let rank = isCalledByRankedRun() ? new RunRank(readers.rankPermits) : null
-      const loadOnce = ({ value, caller }: Arguments, { database }: QueryRun): unknown => {
+      const loadOnce = ({ value, caller }: LoadArguments, { database }: QueryRun): unknown => {
         const identity = key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name)
         const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, database)
         for (const [each, handle] of Object.entries(handles)) databases[each] = database(handle.name)
@@ -62,7 +38,7 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
         return rank === null ? call() : rank.run(call)
       }
       // The outcome of a lost run is discarded. The next run has a rank, and arguments that no run has changed.
-      const loadToEnd = async (args: Arguments): Promise<unknown> => {
+      const loadToEnd = async (args: LoadArguments): Promise<unknown> => {
         if (isOver) return
         run = readers.openRun({ hasSnapshots: tables !== undefined, timeoutMs, rank })
         try {
@@ -70,10 +46,12 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
           if (!run.isLost) return result
         } catch (error) {
           if (!run.isLost) throw error
+        } finally {
+          if (!run.isLost) args.checkKeyAgain?.()
         }
         if (isOver) return
         rank ??= new RunRank(readers.rankPermits)
-        return loadToEnd(await validate())
+        return loadToEnd(await loadArgumentsOf(query, message, timeoutMs))
       }
       let result: unknown
       try {

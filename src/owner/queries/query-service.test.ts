@@ -178,15 +178,36 @@ describe('a caller whose signal aborted before its query began', () => {
 })
 
 describe('a query with a key', () => {
-  it('loads with its input as it was before key() changed it', async () => {
-    const host = query('host', {
-      input: z.object({ labels: z.array(z.string()), url: z.string().transform((text) => new URL(text)) }),
-      key: ({ labels, url }) => Object.assign(url, { pathname: labels.reverse().join('/') }).href,
-      load: ({ labels, url }) => [...labels, url.pathname],
+  it('is cached although key() sorts its input, and load changes it', async () => {
+    let loads = 0
+    const last = query('last', { input: z.array(z.string()), key: (ids) => ids.sort().join(), load: (ids) => `${ids.pop()} ${++loads}` })
+    const app = await appOf([last])
+    expect([await app.query(last, ['b', 'a']), await app.query(last, ['a', 'b'])]).toEqual(['b 1', 'b 1'])
+  })
+
+  it.each([
+    ['reverses', (labels: string[]) => labels.reverse().join()],
+    ['shortens', (labels: string[]) => String(labels.shift())],
+  ])('is neither cached nor watched if key() %s its input', async (_, key) => {
+    const host = query('host', { input: z.array(z.string()), key, load: (labels) => labels })
+    const [app, labels] = [await appOf([host]), ['a', 'a', 'b']]
+    expect(await app.query(host, labels)).toEqual(labels)
+    expect((await errorOf(app.watch(host, labels).next())).message).toContain('let it change a copy')
+  })
+
+  it('is not cached if the app changes the caller while it loads', async () => {
+    const ann = { team: 'red' }
+    const team = query('team', {
+      input: z.object({}),
+      caller: z.string().transform((name) => (name === 'ann' ? ann : { team: 'red' })),
+      key: (_, { caller }) => caller.team,
+      load(_, __, { caller }) {
+        ann.team = 'blue'
+        return caller.team
+      },
     })
-    const [app, input] = [await appOf([host]), { labels: ['a', 'b'], url: 'app://host/c' }]
-    expect(await app.query(host, input)).toEqual(['a', 'b', '/c'])
-    expect((await app.watch(host, input).next()).value).toEqual(['a', 'b', '/c'])
+    const app = await appOf([team])
+    expect([await app.query(team, {}, { caller: 'ann' }), await app.query(team, {}, { caller: 'bob' })]).toEqual(['blue', 'red'])
   })
 
   describe('whose caller schema looks up a team that changes', () => {
@@ -200,7 +221,7 @@ describe('a query with a key', () => {
           .transform(async (user) => (user === 'ann' ? teamOfAnn() : 'red'))
           .pipe(z.string().min(1)),
         key: (_, { caller }) => caller,
-        load: (_, __, { caller }) => `${caller} ${version}`,
+        load: (_, __, { caller }) => (caller === 'closed' ? Promise.reject(new Error(caller)) : `${caller} ${version}`),
       })
       const edit = command('edit', { input: z.object({}), key: () => 'red', invalidates: () => ['red'], run: () => accept(++version) })
       return { app: await appOf([note], { commands: [edit] } as AppOptions), note, edit }
@@ -213,10 +234,26 @@ describe('a query with a key', () => {
       expect(await app.query(note, {}, bob)).toBe('red 0')
     })
 
-    it('refuses only the caller who has lost access, although another caller shares the load', async () => {
+    it("never shares the new team's error", async () => {
       let lookups = 0
-      const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : ''))
-      expect(await Promise.all([codeOf(app.query(note, {}, ann)), app.query(note, {}, bob)])).toEqual(['caller-refused', 'red 0'])
+      const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : 'closed'))
+      expect(await Promise.all([codeOf(app.query(note, {}, ann)), app.query(note, {}, bob)])).toEqual(['query-failed', 'red 0'])
+    })
+
+    it.each([
+      ['caller-refused', () => ''],
+      ['handler-failed', () => expect.unreachable()],
+    ])('gives %s only to the caller whose lookup fails, although another caller shares the load', async (code, lookUp) => {
+      let lookups = 0
+      const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : lookUp()))
+      expect(await Promise.all([codeOf(app.query(note, {}, ann)), app.query(note, {}, bob)])).toEqual([code, 'red 0'])
+    })
+
+    it("never ends a stream with the error of another watcher's lookup", async () => {
+      let lookups = 0
+      const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : expect.unreachable()))
+      const codes = await Promise.all([ann, bob].map((from) => codeOf(app.watch(note, {}, from).next())))
+      expect(codes).toEqual(['handler-failed', 'watch-outdated'])
     })
 
     it("never sends the new team's result to the old team's watchers", async () => {
