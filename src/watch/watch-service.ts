@@ -9,7 +9,7 @@ import type { WatchMessage } from '../link/contract.ts'
 import type { WatchReply } from '../link/watch-contract.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
-import type { QuerySource } from './contract.ts'
+import { isCallerError, type QuerySource } from './contract.ts'
 import { Pacer, requestCostMs } from './pacer.ts'
 import { WatchedKey, type WatchedKeyDependencies } from './watched-key.ts'
 
@@ -46,7 +46,12 @@ export class WatchService {
 
   /** See `Link.watch`. */
   async watch({ poll, joins, isRouted: _, ...message }: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
-    const cacheKey = await this.#source.keyOf(message)
+    const cacheKey = await this.#source.keyOf(message).catch((thrown: unknown) => {
+      const error = headraceErrorOf(thrown, 'internal')
+      if (poll === undefined || isCallerError(error) || error.code === 'overloaded') throw thrown
+      // All watchers of the key may get a poll's error, so it must not describe its sender.
+      throw new HeadraceError('handler-failed', `A schema or key() of query '${message.query}' failed for one of its watchers.`)
+    })
     // Two shards can have different results under the same cache key.
     const key = `${this.#app.partition?.index ?? ''}:${cacheKey}`
     if (poll === undefined && !(joins && this.#keys.get(cacheKey)?.has(message.query))) return { key }

@@ -12,7 +12,7 @@ import type { WatchReply } from '../link/watch-contract.ts'
 import { backoffMs } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
-import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
+import { type HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { isCallerError, type Result } from './contract.ts'
 import { type Pacer, quietMs, requestCostMs, type TaskQueue } from './pacer.ts'
 
@@ -151,9 +151,7 @@ export class WatcherGroup {
     }
     if (this.#failures === 0) this.#failingSince = performance.now()
     const isLasting = performance.now() - this.#failingSince >= failingMsMax
-    // The error of a schema is about the sender, and may name that caller.
-    const sharedError = error.code === 'handler-failed' ? new HeadraceError('watch-outdated') : error
-    for (const member of [...this.#joining, ...(isLasting ? this.#members : [])]) member.end(member === sender ? error : sharedError)
+    for (const member of [...this.#joining, ...(isLasting ? this.#members : [])]) member.end(error)
     this.#dependencies.lifetime.after(backoffMs(this.#failures, retryBaseMs, retryMaxMs), 'idle', () => this.#queuePoll(false))
     this.#failures += 1
   }

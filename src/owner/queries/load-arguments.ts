@@ -12,53 +12,62 @@ import { isCallerError } from '../../watch/contract.ts'
 export interface LoadArguments {
   readonly value: unknown
   readonly caller: unknown
-  /** Call this after `load`, because a schema may have returned an object that the app has changed since. Throws 'watch-outdated'. */
-  checkKeyAgain?(): void
 }
 
 /** Unlike JSON, this text can be made of any value that a schema returns. */
-const contentOf = (value: unknown): string => inspect(value, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true })
+const contentOf = (args: LoadArguments): string => inspect(args, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true })
 
-/** Throws 'watch-outdated' if the message has a `cacheKey`, and the arguments do not have that key. */
-export async function loadArgumentsOf(query: AnyQuery, message: QueryMessage, timeoutMs: number): Promise<LoadArguments> {
-  const { name, definition } = query
-  try {
-    const caller: unknown = await validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
-    const value: unknown = await validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
-    return message.cacheKey === undefined ? { value, caller } : withCheckedKey(query, message, { value, caller })
-  } catch (error) {
-    // Those who share a load get its error, unless the error is known to concern one caller.
-    throw message.cacheKey === undefined || (HeadraceError.is(error) && isCallerError(error)) ? error : keyChanged(name)
+/** If the message has a `cacheKey`, both methods throw 'watch-outdated' for arguments with another key. */
+export class ArgumentSource {
+  readonly #query: AnyQuery
+  readonly #message: QueryMessage
+  readonly #timeoutMs: number
+
+  constructor(query: AnyQuery, message: QueryMessage, timeoutMs: number) {
+    this.#query = query
+    this.#message = message
+    this.#timeoutMs = timeoutMs
   }
-}
 
-function withCheckedKey(
-  { name, definition }: AnyQuery,
-  { tenant, cacheKey }: QueryMessage,
-  { value, caller }: LoadArguments,
-): LoadArguments {
-  const checkKey = (): void => {
+  async create(): Promise<LoadArguments> {
+    const args = await this.#runSchemas()
+    if (this.#message.cacheKey === undefined) return args
+    if (!this.#hasKey(args)) throw this.#keyChangedError()
+    // `key` may change its arguments, for example by sorting a list. They still have the key if a second call changes nothing.
+    const before = contentOf(args)
+    if (!this.#hasKey(args) || contentOf(args) !== before) throw this.#keyChangedError()
+    return args
+  }
+
+  /** A schema may have returned an object that the app has changed since. If only `load` has changed it, new arguments have the key. */
+  async checkAfterLoad(args: LoadArguments): Promise<void> {
+    if (this.#message.cacheKey === undefined || this.#hasKey(args)) return
+    if (!this.#hasKey(await this.#runSchemas())) throw this.#keyChangedError()
+  }
+
+  async #runSchemas(): Promise<LoadArguments> {
+    const { name, definition } = this.#query
     try {
-      if (definition.key?.(value, { tenant, caller: caller as never }) === cacheKey) return
-    } catch {
-      // These arguments have no key at all.
+      const caller: unknown = await validateCaller(`query '${name}'`, definition.caller, this.#message.caller, this.#timeoutMs)
+      return { caller, value: await validateInput(`query '${name}'`, definition.input, JSON.parse(this.#message.input), this.#timeoutMs) }
+    } catch (error) {
+      // Those who share a load get its error, unless the error is known to concern one caller.
+      throw this.#message.cacheKey === undefined || (HeadraceError.is(error) && isCallerError(error)) ? error : this.#keyChangedError()
     }
-    throw keyChanged(name)
   }
-  checkKey()
-  // `key` may change its arguments, for example by sorting a list. They still have the key if a second call changes nothing.
-  const [valueBefore, callerBefore] = [contentOf(value), contentOf(caller)]
-  checkKey()
-  if (contentOf(value) !== valueBefore || contentOf(caller) !== callerBefore) throw keyChanged(name)
-  const checkKeyAgain = (): void => {
-    // `load` may use up its input, which then has no meaningful key.
-    if (contentOf(value) === valueBefore || contentOf(caller) !== callerBefore) checkKey()
-  }
-  return { value, caller, checkKeyAgain }
-}
 
-const keyChanged = (query: string): HeadraceError =>
-  new HeadraceError(
-    'watch-outdated',
-    `The key of query '${query}' has changed. Open the stream again. If key or load changes its arguments, let it change a copy.`,
-  )
+  #hasKey({ value, caller }: LoadArguments): boolean {
+    try {
+      return this.#query.definition.key?.(value, { tenant: this.#message.tenant, caller: caller as never }) === this.#message.cacheKey
+    } catch {
+      return false
+    }
+  }
+
+  #keyChangedError(): HeadraceError {
+    return new HeadraceError(
+      'watch-outdated',
+      `The key of query '${this.#query.name}' has changed. Open the stream again. If key() changes its arguments, let it change a copy.`,
+    )
+  }
+}

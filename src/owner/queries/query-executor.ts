@@ -9,7 +9,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
-import { type LoadArguments, loadArgumentsOf } from './load-arguments.ts'
+import { ArgumentSource, type LoadArguments } from './load-arguments.ts'
 import { isCalledByRankedRun, RunRank } from './run-ranks.ts'
 
 export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
@@ -20,7 +20,8 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
       const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
       const { databases: handles = {}, tables, key, load } = query.definition
-      const first = await loadArgumentsOf(query, message, timeoutMs)
+      const source = new ArgumentSource(query, message, timeoutMs)
+      let args = await source.create()
       const failed = (what: string, cause: unknown): HeadraceError =>
         HeadraceError.is(cause)
           ? cause
@@ -38,7 +39,7 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
         return rank === null ? call() : rank.run(call)
       }
       // The outcome of a lost run is discarded. The next run has a rank, and arguments that no run has changed.
-      const loadToEnd = async (args: LoadArguments): Promise<unknown> => {
+      const loadToEnd = async (): Promise<unknown> => {
         if (isOver) return
         run = readers.openRun({ hasSnapshots: tables !== undefined, timeoutMs, rank })
         try {
@@ -46,27 +47,33 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
           if (!run.isLost) return result
         } catch (error) {
           if (!run.isLost) throw error
-        } finally {
-          if (!run.isLost) args.checkKeyAgain?.()
         }
         if (isOver) return
         rank ??= new RunRank(readers.rankPermits)
-        return loadToEnd(await loadArgumentsOf(query, message, timeoutMs))
+        args = await source.create()
+        return loadToEnd()
       }
-      let result: unknown
+      const loadText = async (): Promise<string> => {
+        let result: unknown
+        try {
+          result = await withUserCodeTimeout(`query '${name}'`, timeoutMs, loadToEnd, 'query-timeout')
+        } catch (error) {
+          throw failed('failed', (await unwrapOrmError(error)).error)
+        } finally {
+          isOver = true
+          run?.close()
+          rank?.end()
+        }
+        try {
+          return stringifyWithoutLoss(result) ?? 'null'
+        } catch (error) {
+          throw failed('returned a result that cannot be serialized as JSON (a BigInt needs String())', error)
+        }
+      }
       try {
-        result = await withUserCodeTimeout(`query '${name}'`, timeoutMs, () => loadToEnd(first), 'query-timeout')
-      } catch (error) {
-        throw failed('failed', (await unwrapOrmError(error)).error)
+        return await loadText()
       } finally {
-        isOver = true
-        run?.close()
-        rank?.end()
-      }
-      try {
-        return stringifyWithoutLoss(result) ?? 'null'
-      } catch (error) {
-        throw failed('returned a result that cannot be serialized as JSON (a BigInt needs String())', error)
+        await source.checkAfterLoad(args)
       }
     },
   }

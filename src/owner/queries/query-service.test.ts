@@ -195,19 +195,18 @@ describe('a query with a key', () => {
     expect((await errorOf(app.watch(host, labels).next())).message).toContain('let it change a copy')
   })
 
-  it('is not cached if the app changes the caller while it loads', async () => {
+  it('is not cached if the app changes a looked-up argument while it loads', async () => {
     const ann = { team: 'red' }
     const team = query('team', {
-      input: z.object({}),
-      caller: z.string().transform((name) => (name === 'ann' ? ann : { team: 'red' })),
-      key: (_, { caller }) => caller.team,
-      load(_, __, { caller }) {
+      input: z.string().transform((name) => (name === 'ann' ? ann : { team: 'red' })),
+      key: (user) => user.team,
+      load(user) {
         ann.team = 'blue'
-        return caller.team
+        return user.team
       },
     })
     const app = await appOf([team])
-    expect([await app.query(team, {}, { caller: 'ann' }), await app.query(team, {}, { caller: 'bob' })]).toEqual(['blue', 'red'])
+    expect([await app.query(team, 'ann'), await app.query(team, 'bob')]).toEqual(['blue', 'red'])
   })
 
   describe('whose caller schema looks up a team that changes', () => {
@@ -252,8 +251,8 @@ describe('a query with a key', () => {
     it("never ends a stream with the error of another watcher's lookup", async () => {
       let lookups = 0
       const { app, note } = await teamApp(() => (lookups++ === 0 ? 'red' : expect.unreachable()))
-      const codes = await Promise.all([ann, bob].map((from) => codeOf(app.watch(note, {}, from).next())))
-      expect(codes).toEqual(['handler-failed', 'watch-outdated'])
+      const [, ofBob] = await Promise.all([ann, bob].map((from) => errorOf(app.watch(note, {}, from).next())))
+      expect(ofBob?.message).toBe("A schema or key() of query 'note' failed for one of its watchers.")
     })
 
     it("never sends the new team's result to the old team's watchers", async () => {
