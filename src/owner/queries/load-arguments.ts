@@ -67,7 +67,7 @@ export class ArgumentSource {
   #keyChangedError(): HeadraceError {
     return new HeadraceError(
       'watch-outdated',
-      `The key of query '${this.#query.name}' has changed. Open the stream again. If key() changes its arguments, let it change a copy.`,
+      `The key of query '${this.#query.name}' has changed. Open the stream again. key() must not depend on the process. If it changes its arguments, let it change a copy.`,
     )
   }
 }
