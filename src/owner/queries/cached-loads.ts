@@ -1,21 +1,19 @@
 /**
  * With shards or files, a command invalidates only the results of its own partition. So a cached query must not call a query
- * of another partition, even from a schema or through further queries, unless it has a `ttlMs`. Tracking the caller
- * slows down every promise of the process, so it is on only while such a query loads.
+ * of another partition, even from a schema or through further queries, unless it has a `ttlMs`.
  */
-import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Definition } from '../../app/definition.ts'
 import { partitionOfValue, routingValueIn } from '../../app/routing.ts'
 import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { OnDemandStorage } from './on-demand-storage.ts'
 
 interface CachedLoad {
   readonly definition: Definition
   readonly query: string
 }
 
-const storage = new AsyncLocalStorage<CachedLoad>()
-const active = new Set<CachedLoad | undefined>()
+const storage = new OnDemandStorage<CachedLoad>()
 
 export function trackCachedLoads(definition: Definition, loader: QueryLoader): QueryLoader {
   if (definition.partition === undefined) return loader
@@ -25,12 +23,8 @@ export function trackCachedLoads(definition: Definition, loader: QueryLoader): Q
       const query = message.cachedCaller ?? (key !== undefined && ttlMs === undefined ? message.query : undefined)
       if (query === undefined) return loader.load(message, timeoutMs)
       const load = { definition, query }
-      active.add(load)
-      return storage
-        .run(load, () => loader.load(message, timeoutMs))
-        .finally(() => {
-          if (active.delete(load) && active.size === 0) storage.disable()
-        })
+      storage.begin(load)
+      return storage.run(load, () => loader.load(message, timeoutMs)).finally(() => storage.end(load))
     },
   }
 }
@@ -52,8 +46,8 @@ export function refuseWatchInCachedLoad(app: string, query: string): void {
 }
 
 function callingLoad(app: string): CachedLoad | undefined {
-  const load = storage.getStore()
-  return active.has(load) && load?.definition.name === app ? load : undefined
+  const load = storage.current
+  return load?.definition.name === app ? load : undefined
 }
 
 function refusal({ query }: CachedLoad, action: string): HeadraceError {

@@ -1,21 +1,17 @@
-/**
- * Passes the rank of a run on to the queries that it calls, also in other partitions and apps of this process. Tracking
- * slows down every promise of the process, so it is on only while a run has a rank.
- */
-import { AsyncLocalStorage } from 'node:async_hooks'
+/** Passes the rank of a run on to the queries that it calls, also in other partitions and apps of this process. */
 import type { QueryRank } from '../../home/contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { Semaphore } from '../../std/async/semaphore.ts'
+import { OnDemandStorage } from './on-demand-storage.ts'
 
-const storage = new AsyncLocalStorage<RunRank>()
-const active = new Set<RunRank | undefined>()
+const storage = new OnDemandStorage<RunRank>()
 let lastPosition = 0
 
-export const isCalledByRankedRun = (): boolean => active.size > 0 && active.has(storage.getStore())
+export const isCalledByRankedRun = (): boolean => storage.current !== undefined
 
 /** Comes after the other queries that the calling run has called, or after all ranks if there is no such run. */
 export class RunRank implements QueryRank {
-  readonly #caller: RunRank | undefined = isCalledByRankedRun() ? storage.getStore() : undefined
+  readonly #caller: RunRank | undefined = storage.current
   readonly positions: readonly number[] = [...(this.#caller?.positions ?? []), ++lastPosition]
   readonly #permits: Semaphore
   readonly #ending = new AbortController()
@@ -23,7 +19,7 @@ export class RunRank implements QueryRank {
 
   constructor(permits: Semaphore) {
     this.#permits = permits
-    active.add(this)
+    storage.begin(this)
   }
 
   admit(): Promise<unknown> {
@@ -39,6 +35,6 @@ export class RunRank implements QueryRank {
   end(): void {
     this.#ending.abort(null)
     detach(this.#admitted?.then((hasPermit) => hasPermit && this.#permits.release()))
-    if (active.delete(this) && active.size === 0) storage.disable()
+    storage.end(this)
   }
 }
