@@ -7,9 +7,9 @@
  */
 import type { Connection } from './connection.ts'
 
-const grantedSql = (level: 'user' | 'schema' | 'table', condition: string): string =>
+export const grantedSql = (level: 'user' | 'schema' | 'table', condition: string, privilege = 'TRIGGER'): string =>
   `exists (select 1 from information_schema.${level}_privileges
-    where privilege_type = 'TRIGGER' and replace(grantee, char(39), '') = current_user() and ${condition})`
+    where privilege_type = '${privilege}' and replace(grantee, char(39), '') = current_user() and ${condition})`
 
 /** The assignments for a SET statement. Call `reloadPrivileges` after that statement. */
 export const recordTriggerGrants = `@had_global_trigger_grant = ${grantedSql('user', 'true')},

@@ -102,6 +102,8 @@ export class MysqlBranch implements Branch {
   readonly #idMarks: IdMarks
   #state: 'open' | 'closing' | 'ending' | 'prepared' | 'ended' = 'open'
   #wrote = false
+  /** An object whose identity represents the current command. */
+  #scope = {}
   /** Settles when all earlier calls have finished. The next call waits for this promise. */
   #lastCall: Promise<unknown> = Promise.resolve()
   /** The pipeline of the last queued call, if it has one. */
@@ -136,6 +138,7 @@ export class MysqlBranch implements Branch {
 
   /** Runs one call of a database method in this branch. */
   runCall(call: MethodCall): Promise<readonly Row[] | number> {
+    const scope = this.#scope
     const ids = generatedIdsOf(call, this.#connection.state.sqlMode)
     if (
       call.method === 'sql' ||
@@ -143,13 +146,13 @@ export class MysqlBranch implements Branch {
       !this.#host.multiStatements ||
       (ids !== undefined && this.#idMarks.mayExist(ids))
     )
-      return this.#enqueue((options) => this.#run(options, (limited) => this.#send(call, ids, limited)))
+      return this.#enqueue((options) => this.#run(options, (limited) => this.#send(call, scope, ids, limited)))
     const pipeline = this.#pipeline ?? new WritePipeline(this.#methods, this.#connection)
     const running = this.#enqueue((options) => {
       if (ids !== undefined) this.#idMarks.assumeMissing(ids)
       return this.#run(options, (limited) => pipeline.runNext(limited))
     })
-    if (this.#state === 'open') pipeline.calls.push(call)
+    if (this.#state === 'open') pipeline.calls.push({ call, scope })
     this.#pipeline = pipeline
     return running
   }
@@ -190,7 +193,7 @@ export class MysqlBranch implements Branch {
   }
 
   async endScope(): Promise<void> {
-    this.#lastCall = this.#lastCall.then(() => this.#methods.endScope())
+    this.#scope = {}
   }
 
   savepoint(): Promise<void> {
@@ -381,7 +384,7 @@ export class MysqlBranch implements Branch {
     })
   }
 
-  async #send(call: MethodCall, ids: GeneratedIds | undefined, options: RunOptions): Promise<readonly Row[] | number> {
+  async #send(call: MethodCall, scope: object, ids: GeneratedIds | undefined, options: RunOptions): Promise<readonly Row[] | number> {
     const runTexts = (texts: readonly string[]) => runAll(this.#connection, texts, this.#host.multiStatements, options)
     const request = idRequestOf(call)
     if (request !== undefined) {
@@ -390,7 +393,7 @@ export class MysqlBranch implements Branch {
     }
     if (checksMarks(call)) return this.#idMarks.check(call, runTexts)
     const numbered = ids === undefined ? call : await this.#idMarks.skipReserved(call as InsertCall, ids, runTexts)
-    return this.#methods.run(numbered, this.#connection, options)
+    return this.#methods.run(numbered, this.#connection, options, scope)
   }
 
   /** Runs the branch's calls one at a time, in order. The first failure is recorded as a vote to abort the transaction. */

@@ -4,6 +4,8 @@ import { plainLoginRemedy } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
+import { mayHidePrograms } from './catalog/stored-programs.ts'
+import { listsVariables } from './methods/session-variables.ts'
 import { parseXaRecover } from './prepared-branches.ts'
 import { xidOf } from './system-tables/statements.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
@@ -40,6 +42,7 @@ export async function checkDatabase(
         checkDurability,
         checkBinlog,
         checkStorageEngines,
+        checkStoredPrograms,
       ])
         findings.push(...(await check(query, name, layout, systemDatabase)))
       if (withholdsPassword(coreOf(connection.client))) findings.push(...(await checkLogin(query, name)))
@@ -283,6 +286,18 @@ async function checkStorageEngines(query: QueryFunction, name: string): Promise<
       level: 'error',
       message: `No transaction can undo writes to ${rows.length} tables of MySQL '${name}': ${examples.join(', ')}. Writes to them are refused.`,
       remedy: 'alter table … engine=InnoDB.',
+    },
+  ]
+}
+
+async function checkStoredPrograms(query: QueryFunction, name: string): Promise<Finding[]> {
+  if ((await listsVariables(query)) || !(await mayHidePrograms(query))) return []
+  return [
+    {
+      name: 'stored programs',
+      level: 'warning',
+      message: `MySQL '${name}' may hide triggers or routines from the account. A user variable that they assign would reach later commands.`,
+      remedy: 'grant trigger on the database, and show_routine on *.*, directly to the account.',
     },
   ]
 }

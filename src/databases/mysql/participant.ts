@@ -123,8 +123,7 @@ export class MysqlParticipant implements Participant {
     const { name, multiStatements, statementTimeoutMs: timeoutMs } = options
     this.snapshots = {
       openMax: options.auxiliary.max,
-      open: async () =>
-        new MysqlSnapshot(await this.#pools.acquireAuxiliary(true), this.#readMethods(), { name, multiStatements, timeoutMs }),
+      open: async () => new MysqlSnapshot(await this.#pools.acquireForRead(), this.#readMethods(), { name, multiStatements, timeoutMs }),
       openScope: () => {
         const variables = new Set<string>()
         return async (call) => {

@@ -16,6 +16,7 @@ import { endPool } from '../../connections/mysql/pool.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
+import { VariableGuard } from './methods/session-variables.ts'
 import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './system-tables/table-name-layouts.ts'
 import { type QueryFunction, assertTablesIn } from './system-tables/location.ts'
 
@@ -55,6 +56,7 @@ export class Pools {
   readonly #kills: MysqlSessions
   /** The connections of prepared branches by gid, oldest first. Their number is limited by the size of the branch pool. */
   readonly #attached = new Map<string, Connection>()
+  readonly #variables = new VariableGuard()
   readonly #layouts: Layouts
   /**
    * The name of the separate database that holds Headrace's tables (the option `headraceSchema`), while it is still
@@ -91,7 +93,7 @@ export class Pools {
   }
 
   acquireForBranch(use: AcquireOptions): Promise<Connection> {
-    const acquiring = this.#branches.acquire(use)
+    const acquiring = this.#variables.acquire(() => this.#branches.acquire(use), { timeoutMs: use.timeoutMs, signal: use.signal })
     if (this.#unverifiedDatabase === null) return acquiring
     return acquiring.then(async (connection) => {
       try {
@@ -112,8 +114,8 @@ export class Pools {
   }
 
   /** Like `withConnection`, but does not verify the location of Headrace's tables. Use it for work that does not need these tables. */
-  async withUnverifiedConnection<T>(run: (connection: Connection) => Promise<T>, readOnly = false): Promise<T> {
-    const connection = await this.acquireAuxiliary(readOnly)
+  async withUnverifiedConnection<T>(run: (connection: Connection) => Promise<T>, isRead = false): Promise<T> {
+    const connection = await (isRead ? this.acquireForRead() : this.#acquireAuxiliary(false))
     try {
       return await run(connection)
     } finally {
@@ -121,10 +123,9 @@ export class Pools {
     }
   }
 
-  acquireAuxiliary(readOnly: boolean): Promise<Connection> {
-    const { statementTimeoutMs, connectTimeoutMs } = this.#options
-    const timeoutMs = Math.max(statementTimeoutMs, connectTimeoutMs)
-    return this.#auxiliary.acquire({ timeoutMs, lockWaitS: auxiliaryLockWaitS, readOnly, needsLatestWrites: true })
+  /** Returns a read-only connection for the app's reads. */
+  acquireForRead(): Promise<Connection> {
+    return this.#variables.acquire(() => this.#acquireAuxiliary(true), { timeoutMs: this.#acquireTimeoutMs })
   }
 
   /** Keeps the connection of a prepared branch, so that the branch can later be finished on the same connection. */
@@ -141,6 +142,14 @@ export class Pools {
   end(): void {
     this.#attached.clear()
     for (const pool of this.#options.owned) endPool(pool)
+  }
+
+  get #acquireTimeoutMs(): number {
+    return Math.max(this.#options.statementTimeoutMs, this.#options.connectTimeoutMs)
+  }
+
+  #acquireAuxiliary(readOnly: boolean): Promise<Connection> {
+    return this.#auxiliary.acquire({ timeoutMs: this.#acquireTimeoutMs, lockWaitS: auxiliaryLockWaitS, readOnly, needsLatestWrites: true })
   }
 
   async #verifyLocation(connection: Connection, signal?: AbortSignal): Promise<void> {

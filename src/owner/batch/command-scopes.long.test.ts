@@ -357,4 +357,21 @@ describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, { time
     await expect(read(...set)).rejects.toThrow('@tenant does not keep its value')
     expect(await Promise.all([1, 2, 3, 4].map(() => read('select @tenant')))).toEqual([null, null, null, null])
   })
+
+  it.each(['tables', 'run'] as const)('clears the user variables that a trigger assigns, under %s', async (form) => {
+    const schema = `create table note (id int primary key, who text, seen text);
+      create trigger remember before insert on note for each row set new.seen = (@who := coalesce(new.who, @who))`
+    const shop = await migrated(mysql('shop', { url: await newDatabase('mariadb'), schema }))
+    const { batch, read } = await openShop(shop, { tableNames: ['note'] })
+    const signed = (id: number): Steps => [
+      ['note', { id, who: 'ann' }],
+      ['note', { id: id + 1 }],
+    ]
+    await batch(form, signed(1), [['note', { id: 3 }]], signed(4), [['note', { id: 6 }]], signed(7))
+    await batch(form, [['note', { id: 9 }]])
+    // The duplicate makes the statements of this batch fail, and run again.
+    await batch(form, [['note', { id: 10 }]], signed(11), signed(8), [['note', { id: 13 }]])
+    expect(await read('select group_concat(id order by id) from note where seen is null')).toBe('3,6,9,10,13')
+    expect(await read("select group_concat(id order by id) from note where seen = 'ann'")).toBe('1,2,4,5,7,8,11,12')
+  })
 })

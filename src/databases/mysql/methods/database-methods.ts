@@ -25,7 +25,7 @@ import { insertReturning, readByKey, type ReturningContext } from './returning.t
 import { runForOrm } from './orm-statements.ts'
 import { statementOf } from './raw-sql.ts'
 import { changedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
-import { clearingSql, forgetVariables, recordVariables } from './user-variables.ts'
+import { variablesOf } from './session-variables.ts'
 import type { Quote } from './values.ts'
 
 /** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
@@ -70,22 +70,20 @@ export const isInterrupted = (error: unknown): boolean =>
 export class DatabaseMethods {
   readonly #options: DatabaseMethodsOptions
   readonly #metadataCheck: MetadataCheck
-  /** An object whose identity represents the current command or read. */
-  #scope = {}
 
   constructor(options: DatabaseMethodsOptions) {
     this.#options = options
     this.#metadataCheck = new MetadataCheck(options)
   }
 
-  /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
-  async run(call: MethodCall, connection: Connection, options: RunOptions): Promise<Row[] | number> {
-    const clearing = clearingSql(connection.state, this.#scope)
-    if (clearing !== null) {
-      await connection.run(clearing, { ...options, shape: clearing })
-      forgetVariables(connection.state)
-    }
-    recordVariables(connection.state, this.#scope, call)
+  /**
+   * Runs a database method. Returns the rows for a read, and the number of changed rows for a write. Calls share user
+   * variables if they have the same `scope`.
+   */
+  async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
+    const variables = variablesOf(connection)
+    if (variables.needsReset(scope)) await variables.reset(connection, options)
+    variables.record(call, scope)
     try {
       return await this.#run(call, new MethodExecution(this.#options, this.#metadataCheck, connection, options))
     } catch (error) {
@@ -98,7 +96,6 @@ export class DatabaseMethods {
 
   /** Returns the statements of a write without sending them. Returns null if the call fails, or needs a response from the server. */
   async statementsOf(call: MethodCall, connection: Connection, options: RunOptions): Promise<string[] | null> {
-    if (clearingSql(connection.state, this.#scope) !== null) return null
     const statements: string[] = []
     const collect: MetadataCheck['send'] = async (table, texts) => {
       if (!this.#metadataCheck.isChecked(table) || /^(select|set|savepoint) /.test(texts[0] ?? '')) throw needsResponse
@@ -112,11 +109,6 @@ export class DatabaseMethods {
       if (isInterrupted(error)) throw error
       return null
     }
-  }
-
-  /** Keeps the user variables that have been assigned so far from later calls. */
-  endScope(): void {
-    this.#scope = {}
   }
 
   /**

@@ -1,45 +1,30 @@
-/**
- * Keeps the user variables of one command or query from the next one. A variable such as `@tenant` belongs to the
- * session, and no rollback clears it. So the variables that an app's statements assign are set to NULL before the
- * session runs a call for another scope. An assignment inside a stored program is not seen.
- */
+/** Finds user variables, such as `@tenant`, in SQL text. */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
+import { quoted } from '../catalog/table-metadata.ts'
 
-const variable = /(?<![@\w$'"`])@(?:[\w$.]{1,64}(?![\w$.])|`[^`]{1,64}`)/g
-const quotedText = /'(?:[^'\\]|\\.)*'/gs
+/** Text in a string may match too, so these patterns admit only names that the server accepts. */
+const plainName = /[\w$.\u0080-\ud7ff]{1,64}(?![\w$.])/.source
+const quotedName = /(?<quote>[`'"])(?<name>(?:(?!\k<quote>)[ -\ud7ff]){1,64})(?<! )\k<quote>/.source
+const variable = new RegExp(`(?<![@\\w$'"\`])@(?:${plainName}|${quotedName})`, 'g')
+const assignment = new RegExp(`${variable.source}\\s*:=|\\binto\\s+@.*?(?:\\bfrom\\b|$)|\\bcall\\b.*`, 'gis')
+const quotedText = /(@'[^']*')|'(?:[^'\\]|\\.)*'/gs
 const none: readonly string[] = []
 
-const variablesIn = (text: string): string[] => (text.match(variable) ?? []).map((name) => name.toLowerCase())
+/** Returns each variable in one spelling: in lower case, and in quotes only if it needs them. */
+export const variablesIn = (text: string): string[] =>
+  Array.from(text.matchAll(variable), (match) => variableNamed(match.groups?.['name'] ?? match[0].slice(1)))
+
+export const variableNamed = (name: string): string => `@${/^[\w$.]+$/.test(name) ? name : quoted(name)}`.toLowerCase()
 
 /** Returns the text of a statement without its strings, or null if the call cannot mention a variable. */
 function textOf(call: MethodCall): string | null {
-  return call.method === 'sql' && call.parts.some((part) => part.includes('@')) ? call.parts.join('?').replace(quotedText, "''") : null
+  return call.method === 'sql' && call.parts.some((part) => part.includes('@')) ? call.parts.join('?').replace(quotedText, '$1 ') : null
 }
 
-function assignedBy(call: MethodCall): readonly string[] {
+export function assignedBy(call: MethodCall): readonly string[] {
   const text = textOf(call)
-  if (text === null) return none
-  const targets = text.match(/@(?:[\w$.]+|`[^`]+`)\s*:=|\binto\s+@[\s\S]*?(?:\bfrom\b|$)|\bcall\b[\s\S]*/gi) ?? []
-  return targets.flatMap(variablesIn)
-}
-
-/** For each session, the variables that are set, and the scope that has set them. */
-const assigned = new WeakMap<object, { readonly scope: object; readonly names: Set<string> }>()
-
-/** Returns the statement that clears the variables of another scope, or null. Call `forgetVariables` once it has run. */
-export function clearingSql(session: object, scope: object): string | null {
-  const known = assigned.get(session)
-  return known === undefined || known.scope === scope ? null : `set ${[...known.names].map((name) => `${name} = null`).join(', ')}`
-}
-
-export function forgetVariables(session: object): void {
-  assigned.delete(session)
-}
-
-export function recordVariables(session: object, scope: object, call: MethodCall): void {
-  const names = assignedBy(call)
-  if (names.length > 0) assigned.set(session, { scope, names: new Set([...(assigned.get(session)?.names ?? []), ...names]) })
+  return text === null ? none : (text.match(assignment) ?? []).flatMap(variablesIn)
 }
 
 /**

@@ -7,6 +7,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
 import type { DatabaseMethods } from './database-methods.ts'
+import { variablesOf } from './session-variables.ts'
 
 /** Fewer calls are sent one by one, so that a lock timeout shows which rows were locked. */
 const callsMin = 4
@@ -14,8 +15,13 @@ const callsMin = 4
 const callsMax = 100
 const charactersMax = 256 * 1024
 
+interface ScopedCall {
+  readonly call: MethodCall
+  readonly scope: object
+}
+
 export class WritePipeline {
-  readonly calls: MethodCall[] = []
+  readonly calls: ScopedCall[] = []
   readonly #methods: DatabaseMethods
   readonly #connection: Connection
   #next = 0
@@ -32,10 +38,13 @@ export class WritePipeline {
   async runNext(options: RunOptions): Promise<Row[] | number> {
     const at = this.#next++
     if (this.#failure !== null) throw this.#failure
+    const { call, scope } = this.calls[at] as ScopedCall
     try {
-      if (at >= this.#sent.end && this.calls.length - at >= callsMin) await this.#sendFrom(at, options)
+      // After a failure the user variables are reset, which would lose those that this scope has assigned before.
+      const mayPipeline = variablesOf(this.#connection).assigner !== scope
+      if (mayPipeline && at >= this.#sent.end && this.calls.length - at >= callsMin) await this.#sendFrom(at, options)
       if (at < this.#sent.end && this.#sent.isApplied) return 0
-      return await this.#methods.run(this.calls[at] as MethodCall, this.#connection, options)
+      return await this.#methods.run(call, this.#connection, options, scope)
     } catch (error) {
       this.#failure = error
       throw error
@@ -44,17 +53,24 @@ export class WritePipeline {
 
   async #sendFrom(at: number, options: RunOptions): Promise<void> {
     const connection = this.#connection
-    let [text, end] = ['savepoint headrace_writes', at]
-    for (const call of this.calls.slice(at, at + callsMax)) {
+    const variables = variablesOf(connection)
+    let [text, end, { assigner }] = ['savepoint headrace_writes', at, variables]
+    let usesVariables = assigner !== null
+    for (const { call, scope } of this.calls.slice(at, at + callsMax)) {
       const statements = await this.#methods.statementsOf(call, connection, options)
-      const longer = [text, ...(statements ?? [])].join('; ')
+      const needsReset = assigner !== null && assigner !== scope
+      const longer = [text, ...(needsReset ? [variables.resetSql()] : []), ...(statements ?? [])].join('; ')
       if (statements === null || longer.length > charactersMax || !connection.fits(longer)) break
       ;[text, end] = [longer, end + 1]
+      if (needsReset) assigner = null
+      if (variables.mayAssign(call)) [assigner, usesVariables] = [scope, true]
     }
     if (end - at < 2) return
     this.#sent = { end, isApplied: false }
+    if (usesVariables) variables.assigner = this
     try {
       await connection.run(text, { ...options, shape: 'the writes of several commands' })
+      variables.assigner = assigner
       this.#sent.isApplied = true
     } catch (error) {
       const code = HeadraceError.is(error) ? error.code : null

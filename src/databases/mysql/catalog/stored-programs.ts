@@ -1,0 +1,57 @@
+/**
+ * Tells which calls may run a stored program, that is, a trigger, a function or a procedure. A call is judged by the names
+ * in its text, so a column with the name of a view counts too. That only costs a statement.
+ */
+import { grantedSql, seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import type { MethodCall } from '../../sql/database-method-calls.ts'
+import type { QueryFunction } from '../system-tables/location.ts'
+
+/** MySQL's views differ in their collations, which a union refuses. */
+const asText = (column: string): string => `convert(${column} using utf8mb4)`
+
+/** A view may call a function, and any program may lie behind the name of another schema. */
+const namesQuery = `select 'any' as kind, ${asText('table_name')} as name from information_schema.views where table_schema = database()
+union all select 'any', ${asText('routine_name')} from information_schema.routines where routine_schema = database()
+union all select 'any', ${asText('schema_name')} from information_schema.schemata
+  where schema_name not in ('information_schema', 'performance_schema', coalesce(database(), ''))
+union all select 'write', ${asText('event_object_table')} from information_schema.triggers where event_object_schema = database()
+union all select 'write', ${asText('table_name')} from information_schema.tables
+  where table_schema = database() and not (${seesTriggersSql('database()', 'false')})`
+
+const definitionsQuery = `select ${asText('action_statement')} as body from information_schema.triggers
+  where trigger_schema <> 'sys' and action_statement like '%@%'
+union all select ${asText('routine_definition')} from information_schema.routines
+  where routine_schema <> 'sys' and routine_definition like '%@%'`
+
+const writeKeyword = /\b(?:insert|replace|update|delete)\b/i
+
+/** Returns a pattern that finds any of the names as a whole word. In quotes, a name's own quotes are doubled. */
+function patternOf(rows: readonly { readonly name?: unknown }[]): RegExp {
+  const names = rows.map(({ name }) => String(name).replace(/[^\w\u0080-\uffff]/g, '\\$&+'))
+  return new RegExp(`(?<![\\w$])(?:${names.join('|') || '(?!)'})(?![\\w$])`, 'i')
+}
+
+/** Returns a function that is true for a call that may run a stored program. */
+export async function readProgramFilter(query: QueryFunction): Promise<(call: MethodCall) => boolean> {
+  const rows = await query(namesQuery)
+  const [inWrite, inRead] = [patternOf(rows), patternOf(rows.filter(({ kind }) => kind === 'any'))]
+  return (call) => {
+    if (call.method !== 'sql') return (call.method === 'selectIn' || call.method === 'selectKeys' ? inRead : inWrite).test(call.table)
+    const text = call.parts.join('?')
+    return (writeKeyword.test(text) ? inWrite : inRead).test(text)
+  }
+}
+
+/** Returns the bodies of the stored programs that may use a user variable, as far as the account can see them. */
+export const readProgramBodies = async (query: QueryFunction): Promise<string[]> =>
+  (await query(definitionsQuery)).map(({ body }) => String(body))
+
+/** Returns true if the server may hide a program from the account. A visible program or view may call a hidden routine. */
+export async function mayHidePrograms(query: QueryFunction): Promise<boolean> {
+  const [row] = await query(`select not (${seesTriggersSql('database()', 'false')})
+    or not (${grantedSql('user', 'true', 'SHOW_ROUTINE')} or ${grantedSql('user', 'true', 'SELECT')})
+    and (exists (select 1 from information_schema.triggers where trigger_schema = database())
+      or exists (select 1 from information_schema.routines where routine_schema = database())
+      or exists (select 1 from information_schema.views where table_schema = database())) as may_hide`)
+  return Number(row?.['may_hide']) === 1
+}

@@ -1,0 +1,137 @@
+/** Tests that the user variables of stored programs do not outlast their scope, with and without MariaDB's list of variables. */
+import mysql2 from 'mysql2/promise'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest } from '../../../test/support/apps.ts'
+import { mysqld } from '../../dev-servers/mysql.ts'
+import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
+import type { ReadDatabase } from '../contract.ts'
+import { newGid } from '../test-support/engines.ts'
+import { mysql } from './database.ts'
+
+const missing = serverMissing('mariadb')
+const programs = `create table plain (id int primary key);
+  create table \`a (note)\` (id int primary key);
+  create procedure remember(who text) select who into @who;
+  create trigger on_note before insert on \`a (note)\` for each row call remember(concat('@ ', ' @"😀" @"a "', new.id));
+  create function next_rank() returns int return @\`the rank\` := coalesce(@\`the rank\`, 0) + 1;
+  create view ranked as select next_rank() as place;
+  create procedure switch_tenant() set @Tenant = x'ff00';
+  create procedure dynamic() begin set @text = 'set @inner = 1'; prepare step from @text; execute step; end`
+
+const value = async (database: ReadDatabase, sql: string) => Object.values((await database.run({ sql, params: [] }))[0] ?? {})[0]
+
+describe.skipIf(missing !== null).each(mysqld() === null ? [true, false] : [false])(`with a list: %s${skipSuffix(missing)}`, (isListed) => {
+  let server: Server
+  let admin: mysql2.Connection
+  let count = 0
+  beforeAll(async () => {
+    server = await startMariadb({ settings: { loose_user_variables: isListed ? 'ON' : 'OFF' } })
+    admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
+  })
+  afterAll(async () => {
+    admin?.destroy()
+    await server?.stop()
+  })
+
+  /** The pool sets `@tenant` in each new session. With `grants`, it uses an account that has only these privileges. */
+  async function openShop(grants?: string) {
+    const name = `shop${++count}`
+    const url = new URL(server.url.replace(/test$/, name))
+    await admin.query(`create database ${name} character set utf8mb4; use ${name}; ${programs}`)
+    const owner = await mysql('shop', { url: url.href }).connect()
+    await owner.migrate()
+    await owner.close()
+    if (grants !== undefined) {
+      await admin.query(
+        `create user ${name}@'127.0.0.1'; grant select, insert, update, delete, ${grants} on ${name}.* to ${name}@'127.0.0.1'`,
+      )
+      Object.assign(url, { username: name, password: '' })
+    }
+    const pool = mysql2.createPool(url.href)
+    const sent: string[] = []
+    pool.pool.on('connection', (connection) => {
+      connection.query('set @tenant = 7')
+      const query = connection.query.bind(connection) as (...args: unknown[]) => never
+      connection.query = (options: string | { sql: string }, ...rest: unknown[]) => {
+        sent.push(typeof options === 'string' ? options : options.sql)
+        return query(options, ...rest)
+      }
+    })
+    const participant = await mysql('shop', { pool }).connect()
+    afterTest(() => participant.close().then(() => pool.end()))
+    /** Runs each statement in its own scope of one transaction, and returns the first value of the last one. */
+    const transact = async (...statements: string[]): Promise<unknown> => {
+      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+      let result: unknown
+      for (const statement of statements) {
+        result = await value(branch.database, statement)
+        await branch.endScope?.(false)
+      }
+      await branch.abort()
+      return result
+    }
+    return { participant, transact, sent }
+  }
+
+  it.each([
+    ['insert into `a (note)` values (1)', '@who', null],
+    ["call REMEMBER('ann')", '@who', null],
+    ['select * from ranked', '@`the rank`', null],
+    ['call dynamic()', '@inner', null],
+    ['call switch_tenant()', '@tenant', 7],
+    ["select @'it s' := 1, @é := 1", 'coalesce(@`it s`, @é)', null],
+  ])('after %s, resets %s', async (statement, variable, original) => {
+    const { transact } = await openShop()
+    expect(await transact(statement, `select ${variable}`)).toBe(original)
+    await transact(statement)
+    expect([await transact(`select ${variable}`), await transact('select @tenant')]).toEqual([original, 7])
+  })
+
+  it('resets the variables of a read, and of a program in another schema', async () => {
+    const { participant, transact } = await openShop()
+    const place = () => value(participant.reader, 'select * from ranked')
+    expect([await place(), await place()]).toEqual([1, 1])
+    await admin.query('create database other; create procedure other.sign() set @signed = 1')
+    const later = await openShop()
+    expect(await later.transact('call other.sign()', 'select @signed')).toBeNull()
+    expect(await transact('select @tenant')).toBe(7)
+  })
+
+  it('sends no reset after calls that cannot run a program', async () => {
+    const { transact, sent } = await openShop()
+    await transact('select 1')
+    sent.length = 0
+    await transact('insert into plain values (1)', 'select * from `a (note)`', 'select 1')
+    expect(sent.filter((text) => text.includes('@tenant'))).toEqual([])
+    await transact('select * from ranked', 'select 1')
+    expect(sent.filter((text) => text.includes('@tenant'))).toHaveLength(1)
+  })
+
+  it('notices a new trigger, and does not keep what it has assigned until then', async () => {
+    const { transact } = await openShop()
+    await transact('select 1')
+    await admin.query('create trigger late before insert on plain for each row set @late = 1')
+    await transact('insert into plain values (1)')
+    const now = performance.now.bind(performance)
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 5_000)
+    afterTest(() => clock.mockRestore())
+    expect(await transact('select @late')).toBeNull()
+    expect(await transact('insert into plain values (1)', 'select @late')).toBeNull()
+  })
+
+  it.runIf(isListed)(`resets the variables of hidden programs${skipSuffix(isListed ? null : 'skipped: needs the list')}`, async () => {
+    const { transact } = await openShop('execute')
+    expect(await transact('insert into `a (note)` values (1)', 'select @who')).toBeNull()
+    expect(await transact('select * from ranked', 'select * from ranked')).toBe(1)
+  })
+
+  it.each([undefined, 'execute', 'trigger'])(
+    'warns if only the hidden programs could name the variables, with grants: %s',
+    async (grants) => {
+      const { participant } = await openShop(grants)
+      const findings = (await participant.check()).filter(({ name }) => name === 'stored programs')
+      expect(findings.map(({ level }) => level)).toEqual(isListed || grants === undefined ? [] : ['warning'])
+    },
+  )
+})
