@@ -358,20 +358,33 @@ describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, { time
     expect(await Promise.all([1, 2, 3, 4].map(() => read('select @tenant')))).toEqual([null, null, null, null])
   })
 
-  it.each(['tables', 'run'] as const)('clears the user variables that a trigger assigns, under %s', async (form) => {
-    const schema = `create table note (id int primary key, who text, seen text);
-      create trigger remember before insert on note for each row set new.seen = (@who := coalesce(new.who, @who))`
-    const shop = await migrated(mysql('shop', { url: await newDatabase('mariadb'), schema }))
-    const { batch, read } = await openShop(shop, { tableNames: ['note'] })
-    const signed = (id: number): Steps => [
-      ['note', { id, who: 'ann' }],
-      ['note', { id: id + 1 }],
-    ]
-    await batch(form, signed(1), [['note', { id: 3 }]], signed(4), [['note', { id: 6 }]], signed(7))
-    await batch(form, [['note', { id: 9 }]])
-    // The duplicate makes the statements of this batch fail, and run again.
-    await batch(form, [['note', { id: 10 }]], signed(11), signed(8), [['note', { id: 13 }]])
-    expect(await read('select group_concat(id order by id) from note where seen is null')).toBe('3,6,9,10,13')
-    expect(await read("select group_concat(id order by id) from note where seen = 'ann'")).toBe('1,2,4,5,7,8,11,12')
+  /** A trigger gives a note without `who` the last `who` of its session. The first insert of note 99 fails. */
+  async function openNotes() {
+    const schema = `create table note (id int primary key, who text, seen text); create table plain (id int primary key);
+      create trigger remember before insert on note for each row begin
+        set new.seen = (@who := coalesce(new.who, @who));
+        if new.id = 99 and is_free_lock(database()) then do get_lock(database(), 0); signal sqlstate '45000'; end if;
+      end`
+    const handle = await migrated(mysql('shop', { url: await newDatabase('mariadb'), schema }))
+    const { batch, read } = await openShop(handle, { tableNames: ['note', 'plain'] })
+    return { batch, signedIds: () => read("select group_concat(id order by id) from note where seen = 'ann'") }
+  }
+  const unsigned = (id: number): Steps => [['note', { id }]]
+  const signed = (id: number): Steps => [['note', { id, who: 'ann' }], ...unsigned(id + 1)]
+
+  it.each(['tables', 'run'] as const)('clears the user variables that a trigger assigns (%s)', async (form) => {
+    const { batch, signedIds } = await openNotes()
+    await batch(form, signed(1), unsigned(3), signed(4), unsigned(6), signed(7))
+    await batch(form, unsigned(9))
+    expect(await signedIds()).toBe('1,2,4,5,7,8')
+  })
+
+  it.each<[string, Steps[], string]>([
+    ['has assigned one', [signed(1)], '1,2,5,6'],
+    ['has assigned none', [unsigned(1), [['plain', { id: 1 }]]], '5,6'],
+  ])('keeps user variables apart if a shared round trip is repeated, after a command that %s', async (_, first, expected) => {
+    const { batch, signedIds } = await openNotes()
+    expect(new Set(await batch('tables', ...first, unsigned(4), signed(5), signed(98)))).toEqual(new Set([null]))
+    expect(await signedIds()).toBe(`${expected},98,99`)
   })
 })
