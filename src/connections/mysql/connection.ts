@@ -278,6 +278,19 @@ export class Connection {
   }
 }
 
+/** Runs the statements in one call if the pool allows multiple statements, and otherwise one by one. */
+export async function runAll(
+  connection: Connection,
+  statements: readonly string[],
+  multiStatements: boolean,
+  options: RunOptions,
+): Promise<Result[]> {
+  if (multiStatements) return connection.run(statements.join('; '), { shape: statements.join('; '), ...options })
+  const results: Result[] = []
+  for (const text of statements) results.push(...(await connection.run(text, { shape: text, ...options })))
+  return results
+}
+
 function tooLargeError(packetBytesMax: number, { name, statement }: ErrorContext): HeadraceError {
   const where = statement === undefined ? '' : ` In ${JSON.stringify(statement.slice(0, 200))}.`
   return new HeadraceError(

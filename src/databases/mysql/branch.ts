@@ -34,8 +34,7 @@ import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
 import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHost } from './system-tables/id-marks.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
-import type { Result } from '../../connections/mysql/results.ts'
-import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
+import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
 import { WritePipeline } from './methods/write-pipeline.ts'
 import { DatabaseMethods, type DatabaseMethodsOptions, isInterrupted } from './methods/database-methods.ts'
 
@@ -76,19 +75,6 @@ export interface BranchHost extends Omit<DatabaseMethodsOptions, 'onWrite'>, IdM
   rollbackInDoubt(gid: string): Promise<void>
   /** Called when a branch has ended, so that the participant stops tracking it. */
   onEnded(branch: MysqlBranch): void
-}
-
-/** Runs the statements in one call if the pool allows multiple statements, and otherwise one by one. */
-export async function runAll(
-  connection: Connection,
-  statements: readonly string[],
-  multiStatements: boolean,
-  options: Parameters<Connection['run']>[1],
-): Promise<Result[]> {
-  if (multiStatements) return connection.run(statements.join('; '), { shape: statements.join('; '), ...options })
-  const results: Result[] = []
-  for (const text of statements) results.push(...(await connection.run(text, { shape: text, ...options })))
-  return results
 }
 
 export class MysqlBranch implements Branch {

@@ -5,7 +5,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { mayHidePrograms } from './catalog/stored-programs.ts'
-import { listsVariables } from './methods/session-variables.ts'
+import { findVariableList } from './catalog/variable-list.ts'
 import { parseXaRecover } from './prepared-branches.ts'
 import { xidOf } from './system-tables/statements.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
@@ -291,13 +291,16 @@ async function checkStorageEngines(query: QueryFunction, name: string): Promise<
 }
 
 async function checkStoredPrograms(query: QueryFunction, name: string): Promise<Finding[]> {
-  if ((await listsVariables(query)) || !(await mayHidePrograms(query))) return []
+  const isMariadb = /mariadb/i.test(String((await query('select version() as version'))[0]?.['version']))
+  if ((await findVariableList(query, isMariadb)) !== null || !(await mayHidePrograms(query))) return []
   return [
     {
       name: 'stored programs',
       level: 'warning',
       message: `MySQL '${name}' may hide triggers or routines from the account. A user variable that they assign would reach later commands.`,
-      remedy: 'grant trigger on the database, and show_routine on *.*, directly to the account.',
+      remedy: isMariadb
+        ? 'Turn on the plugin user_variables.'
+        : 'grant select on performance_schema.user_variables_by_thread to the account, and keep the performance schema on.',
     },
   ]
 }

@@ -17,14 +17,14 @@ import type {
   Participant,
   PreparedBranch,
 } from '../participant-contract.ts'
-import { type BranchHost, MysqlBranch, runAll } from './branch.ts'
+import { runAll } from '../../connections/mysql/connection.ts'
+import { type BranchHost, MysqlBranch } from './branch.ts'
 import { checkDatabase } from './configuration-checks.ts'
 import type { MysqlDriver } from '../../connections/mysql/driver.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { exemptFromSafeUpdates } from '../../connections/mysql/safe-updates.ts'
 import { findLockHolders } from './lock-holders.ts'
 import { migrateDatabase, migrationText, moveDatabase } from './system-tables/migrate.ts'
-import { refuseEarlierVariables } from './methods/user-variables.ts'
 import { type MethodCall, readerOf } from '../sql/database-method-calls.ts'
 import { checkGid, decisionColumns, decisionOf, type Exchange } from '../sql/system-tables.ts'
 import { IdentifierQuoter } from '../sql/validate-sql-input.ts'
@@ -80,8 +80,6 @@ const rollbackBackoffMs = 100
 
 export interface MysqlParticipantOptions extends PoolsOptions {
   readonly driver: MysqlDriver
-  /** True if the pool for branches accepts multiple statements in one call. */
-  readonly multiStatements: boolean
   readonly schema: string | null
 }
 
@@ -120,16 +118,13 @@ export class MysqlParticipant implements Participant {
       detach: (gid) => this.#pools.detach(gid),
     })
     this.reader = readerOf((call) => this.#read(call))
-    const { name, multiStatements, statementTimeoutMs: timeoutMs } = options
+    const { multiStatements, statementTimeoutMs: timeoutMs } = options
     this.snapshots = {
       openMax: options.auxiliary.max,
-      open: async () => new MysqlSnapshot(await this.#pools.acquireForRead(), this.#readMethods(), { name, multiStatements, timeoutMs }),
+      open: async () => new MysqlSnapshot(await this.#pools.acquireForRead(), this.#readMethods(new Set()), { multiStatements, timeoutMs }),
       openScope: () => {
         const variables = new Set<string>()
-        return async (call) => {
-          refuseEarlierVariables(call, variables, name)
-          return this.#read(call)
-        }
+        return (call) => this.#read(call, variables)
       },
       canBlockScopes: true,
     }
@@ -143,10 +138,10 @@ export class MysqlParticipant implements Participant {
     return readerOf(this.snapshots.openScope())
   }
 
-  async #read(call: MethodCall): Promise<Row[] | number> {
+  async #read(call: MethodCall, earlierVariables?: Set<string>): Promise<Row[] | number> {
     const read = (): Promise<Row[] | number> =>
       this.#pools.withUnverifiedConnection(
-        (connection) => this.#readMethods().run(call, connection, { timeoutMs: this.#options.statementTimeoutMs }),
+        (connection) => this.#readMethods(earlierVariables).run(call, connection, { timeoutMs: this.#options.statementTimeoutMs }),
         true,
       )
     try {
@@ -383,7 +378,7 @@ export class MysqlParticipant implements Participant {
     }
   }
 
-  #readMethods(): DatabaseMethods {
+  #readMethods(earlierVariables: Set<string> | undefined): DatabaseMethods {
     const { mariadb } = this.#pools.server
     return new DatabaseMethods({
       name: this.name,
@@ -393,6 +388,7 @@ export class MysqlParticipant implements Participant {
       mariadb,
       multiStatements: this.#options.multiStatements,
       onWrite: () => undefined,
+      earlierVariables,
     })
   }
 

@@ -34,6 +34,8 @@ export interface PoolsOptions {
   readonly auxiliary: { readonly pool: Pool; readonly max: number }
   /** The pools that Headrace created itself, and must close on shutdown. */
   readonly owned: readonly Pool[]
+  /** True if the pools accept multiple statements in one call. */
+  readonly multiStatements: boolean
   readonly connectTimeoutMs: number
   /** The timeout of statements outside branches, in milliseconds. */
   readonly statementTimeoutMs: number
@@ -56,7 +58,7 @@ export class Pools {
   readonly #kills: MysqlSessions
   /** The connections of prepared branches by gid, oldest first. Their number is limited by the size of the branch pool. */
   readonly #attached = new Map<string, Connection>()
-  readonly #variables = new VariableGuard()
+  readonly #variables: VariableGuard
   readonly #layouts: Layouts
   /**
    * The name of the separate database that holds Headrace's tables (the option `headraceSchema`), while it is still
@@ -68,6 +70,7 @@ export class Pools {
   /** When `lifetime` is closed, the connections that are in use are closed too. */
   constructor(options: PoolsOptions, lifetime: Lifetime) {
     this.#options = options
+    this.#variables = new VariableGuard(options.multiStatements, () => this.server.mariadb)
     this.#layouts = layoutsIn(options.headraceSchema)
     this.#unverifiedDatabase = options.headraceSchema
     this.context = { name: options.name, address: options.address }

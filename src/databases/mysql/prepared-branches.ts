@@ -24,14 +24,13 @@
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type BranchEnd, gidPattern, type PreparedBranch } from '../participant-contract.ts'
-import { runAll } from './branch.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { checkGid, branchEndOf } from '../sql/system-tables.ts'
 import type { Layout } from './system-tables/table-name-layouts.ts'
 import { markerWriterQuery, markerRead, markerSettle, xidOf } from './system-tables/statements.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { recoverOrphanedBranch } from './orphaned-branches.ts'
-import type { Connection } from '../../connections/mysql/connection.ts'
+import { type Connection, runAll } from '../../connections/mysql/connection.ts'
 
 /** How long another session may hold a prepared branch that must be finished, in milliseconds. After that time the session is killed. */
 const attachedGraceMs = 500

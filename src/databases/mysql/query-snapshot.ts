@@ -8,7 +8,6 @@ import type { Row } from '../contract.ts'
 import type { Snapshot } from '../snapshot-contract.ts'
 import type { MethodCall } from '../sql/database-method-calls.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
-import { refuseEarlierVariables } from './methods/user-variables.ts'
 
 /** The errors that leave the transaction as it is. After any other error, the server may have rolled it back. */
 const harmlessCodes: ReadonlySet<string> = new Set(['sql-failed', 'statement-refused', 'engine-refused'])
@@ -19,7 +18,6 @@ const isStaleMetadata = (error: unknown): boolean =>
 
 interface MysqlSnapshotOptions {
   readonly timeoutMs: number
-  readonly name: string
   readonly multiStatements: boolean
 }
 
@@ -27,7 +25,6 @@ export class MysqlSnapshot implements Snapshot {
   readonly #connection: Connection
   readonly #methods: DatabaseMethods
   readonly #options: MysqlSnapshotOptions
-  readonly #variables = new Set<string>()
   #failure: { readonly error: unknown } | null = null
 
   constructor(connection: Connection, methods: DatabaseMethods, options: MysqlSnapshotOptions) {
@@ -39,8 +36,7 @@ export class MysqlSnapshot implements Snapshot {
 
   async read([call]: readonly [MethodCall, ...MethodCall[]]): Promise<[Row[] | number]> {
     if (this.#failure !== null) throw this.#failure.error
-    const { name, multiStatements, timeoutMs } = this.#options
-    refuseEarlierVariables(call, this.#variables, name)
+    const { multiStatements, timeoutMs } = this.#options
     const run = (): Promise<Row[] | number> => this.#methods.run(call, this.#connection, { timeoutMs })
     try {
       if (!multiStatements) await this.#connection.run('', { timeoutMs })

@@ -1,4 +1,5 @@
-/** Tests that the user variables of stored programs do not outlast their scope, with and without MariaDB's list of variables. */
+/** Tests that the user variables of stored programs do not outlast their scope, with and without the server's list of variables. */
+import fc from 'fast-check'
 import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -8,6 +9,7 @@ import { type Server, serverMissing, startMariadb } from '../../dev-servers/test
 import type { ReadDatabase } from '../contract.ts'
 import { newGid } from '../test-support/engines.ts'
 import { mysql } from './database.ts'
+import { variablesIn } from './methods/user-variables.ts'
 
 const missing = serverMissing('mariadb')
 const programs = `create table plain (id int primary key);
@@ -17,16 +19,17 @@ const programs = `create table plain (id int primary key);
   create function next_rank() returns int return @\`the rank\` := coalesce(@\`the rank\`, 0) + 1;
   create view ranked as select next_rank() as place;
   create procedure switch_tenant() set @Tenant = x'ff00';
+  create procedure terse() begin set@terse = 1; do concat('cc @',@last:=1,''); end;
   create procedure dynamic() begin set @text = 'set @inner = 1'; prepare step from @text; execute step; end`
 
 const value = async (database: ReadDatabase, sql: string) => Object.values((await database.run({ sql, params: [] }))[0] ?? {})[0]
 
-describe.skipIf(missing !== null).each(mysqld() === null ? [true, false] : [false])(`with a list: %s${skipSuffix(missing)}`, (isListed) => {
+describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuffix(missing)}`, (isListed) => {
   let server: Server
   let admin: mysql2.Connection
   let count = 0
   beforeAll(async () => {
-    server = await startMariadb({ settings: { loose_user_variables: isListed ? 'ON' : 'OFF' } })
+    server = await startMariadb({ settings: { [mysqld() === null ? 'user_variables' : 'performance_schema']: isListed ? 'ON' : 'OFF' } })
     admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
   })
   afterAll(async () => {
@@ -34,7 +37,7 @@ describe.skipIf(missing !== null).each(mysqld() === null ? [true, false] : [fals
     await server?.stop()
   })
 
-  /** The pool sets `@tenant` in each new session. With `grants`, it uses an account that has only these privileges. */
+  /** The pool sets two variables in each new session. With `grants`, it uses an account that has only these privileges. */
   async function openShop(grants?: string) {
     const name = `shop${++count}`
     const url = new URL(server.url.replace(/test$/, name))
@@ -46,12 +49,13 @@ describe.skipIf(missing !== null).each(mysqld() === null ? [true, false] : [fals
       await admin.query(
         `create user ${name}@'127.0.0.1'; grant select, insert, update, delete, ${grants} on ${name}.* to ${name}@'127.0.0.1'`,
       )
+      if (mysqld() !== null) await admin.query(`grant select on performance_schema.user_variables_by_thread to ${name}@'127.0.0.1'`)
       Object.assign(url, { username: name, password: '' })
     }
     const pool = mysql2.createPool(url.href)
     const sent: string[] = []
     pool.pool.on('connection', (connection) => {
-      connection.query('set @tenant = 7')
+      connection.query("set @tenant = 7, @region = 'eu'")
       const query = connection.query.bind(connection) as (...args: unknown[]) => never
       connection.query = (options: string | { sql: string }, ...rest: unknown[]) => {
         sent.push(typeof options === 'string' ? options : options.sql)
@@ -79,8 +83,13 @@ describe.skipIf(missing !== null).each(mysqld() === null ? [true, false] : [fals
     ["call REMEMBER('ann')", '@who', null],
     ['select * from ranked', '@`the rank`', null],
     ['call dynamic()', '@inner', null],
+    ['call terse()', 'coalesce(@terse, @last)', null],
+    ["select /* ann's */@mine:=1, 'x'", '@mine', null],
+    ['select 1, 2 into@from, @to', 'coalesce(@from, @to)', null],
+    ['get diagnostics @count = number', '@count', null],
+    ['select @region := 1', '@region', 'eu'],
     ['call switch_tenant()', '@tenant', 7],
-    ["select @'it s' := 1, @é := 1", 'coalesce(@`it s`, @é)', null],
+    ["select @'it''s' := 1, @é := 1", "coalesce(@`it's`, @é)", null],
   ])('after %s, resets %s', async (statement, variable, original) => {
     const { transact } = await openShop()
     expect(await transact(statement, `select ${variable}`)).toBe(original)
@@ -96,6 +105,15 @@ describe.skipIf(missing !== null).each(mysqld() === null ? [true, false] : [fals
     const later = await openShop()
     expect(await later.transact('call other.sign()', 'select @signed')).toBeNull()
     expect(await transact('select @tenant')).toBe(7)
+  })
+
+  it('finds only valid names in any text', async () => {
+    const unit = fc.constantFrom(...'@@@`\'" a.$\\;\n\0é\u00a0😀', 'x'.repeat(62))
+    await fc.assert(
+      fc.asyncProperty(fc.string({ unit, size: 'medium' }), async (text) => {
+        await admin.query(`set ${['@any', ...variablesIn(text)].map((name) => `${name} = null`).join()}`)
+      }),
+    )
   })
 
   it('sends no reset after calls that cannot run a program', async () => {
@@ -124,6 +142,8 @@ describe.skipIf(missing !== null).each(mysqld() === null ? [true, false] : [fals
     const { transact } = await openShop('execute')
     expect(await transact('insert into `a (note)` values (1)', 'select @who')).toBeNull()
     expect(await transact('select * from ranked', 'select * from ranked')).toBe(1)
+    const many = Array.from({ length: 200 }, (_, index) => `@variable_${index}`)
+    expect(await transact(`do ${many.join(' := 1, ')} := 1`, `select coalesce(${many.join()})`)).toBeNull()
   })
 
   it.each([undefined, 'execute', 'trigger'])(

@@ -46,12 +46,9 @@ export async function readProgramFilter(query: QueryFunction): Promise<(call: Me
 export const readProgramBodies = async (query: QueryFunction): Promise<string[]> =>
   (await query(definitionsQuery)).map(({ body }) => String(body))
 
-/** Returns true if the server may hide a program from the account. A visible program or view may call a hidden routine. */
+/** Returns true if a call may run a program whose body the account cannot see. A visible program may run a hidden one. */
 export async function mayHidePrograms(query: QueryFunction): Promise<boolean> {
-  const [row] = await query(`select not (${seesTriggersSql('database()', 'false')})
-    or not (${grantedSql('user', 'true', 'SHOW_ROUTINE')} or ${grantedSql('user', 'true', 'SELECT')})
-    and (exists (select 1 from information_schema.triggers where trigger_schema = database())
-      or exists (select 1 from information_schema.routines where routine_schema = database())
-      or exists (select 1 from information_schema.views where table_schema = database())) as may_hide`)
-  return Number(row?.['may_hide']) === 1
+  const isGlobal = (privilege: string): string => grantedSql('user', 'true', privilege)
+  const seesAll = `${isGlobal('TRIGGER')} and (${isGlobal('SHOW_ROUTINE')} or ${isGlobal('SELECT')})`
+  return (await query(`select 1 from (${namesQuery}) as names where not (${seesAll}) limit 1`)).length > 0
 }

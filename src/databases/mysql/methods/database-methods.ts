@@ -26,6 +26,7 @@ import { runForOrm } from './orm-statements.ts'
 import { statementOf } from './raw-sql.ts'
 import { changedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { variablesOf } from './session-variables.ts'
+import { assignedBy, refuseEarlierVariables } from './user-variables.ts'
 import type { Quote } from './values.ts'
 
 /** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
@@ -38,12 +39,16 @@ const statementCharactersMax = 4 * 1024 ** 2
  */
 const headBytesMax = 64 * 1024
 
+export type TableCall = Exclude<MethodCall, SqlCall>
+
 export interface DatabaseMethodsOptions extends MetadataCheckOptions {
   readonly names: IdentifierQuoter
   readonly quote: Quote
   readonly mariadb: boolean
   /** Called before sending a statement that may write. */
   onWrite(): void
+  /** In a query, the user variables that its earlier reads have assigned. */
+  readonly earlierVariables?: Set<string> | undefined
 }
 
 /** The alias of an extra column that is selected to detect duplicate rows. It is removed before the rows are returned. */
@@ -83,9 +88,10 @@ export class DatabaseMethods {
   async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
     const variables = variablesOf(connection)
     if (variables.needsReset(scope)) await variables.reset(connection, options)
-    variables.record(call, scope)
+    if (variables.mayAssign(call)) variables.assigner = scope
     try {
-      return await this.#run(call, new MethodExecution(this.#options, this.#metadataCheck, connection, options))
+      const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)
+      return await (call.method === 'sql' ? execution.sql(call, scope) : this.#run(call, execution))
     } catch (error) {
       // The statement may have failed because the table was altered and its cached metadata is stale.
       const mayBeStaleMetadata = HeadraceError.is(error) && error.code === 'sql-failed' && error.details?.['errno'] !== errno.duplicateKey
@@ -95,7 +101,7 @@ export class DatabaseMethods {
   }
 
   /** Returns the statements of a write without sending them. Returns null if the call fails, or needs a response from the server. */
-  async statementsOf(call: MethodCall, connection: Connection, options: RunOptions): Promise<string[] | null> {
+  async statementsOf(call: TableCall, connection: Connection, options: RunOptions): Promise<string[] | null> {
     const statements: string[] = []
     const collect: MetadataCheck['send'] = async (table, texts) => {
       if (!this.#metadataCheck.isChecked(table) || /^(select|set|savepoint) /.test(texts[0] ?? '')) throw needsResponse
@@ -119,10 +125,8 @@ export class DatabaseMethods {
     this.#metadataCheck.invalidate()
   }
 
-  async #run(call: MethodCall, execution: MethodExecution): Promise<Row[] | number> {
+  async #run(call: TableCall, execution: MethodExecution): Promise<Row[] | number> {
     switch (call.method) {
-      case 'sql':
-        return execution.sql(call)
       case 'selectIn':
         return execution.select(
           call.table,
@@ -193,7 +197,7 @@ class MethodExecution implements StatementSender {
     return this.#options.mariadb
   }
 
-  async sql({ parts, values, orm: anyOrm }: SqlCall): Promise<Row[]> {
+  async sql({ parts, values, orm: anyOrm }: SqlCall, scope: object): Promise<Row[]> {
     const orm = anyOrm === undefined ? undefined : ormOptionsFor('mysql', anyOrm, this.#options.name)
     if (orm?.savepoint !== undefined) {
       await this.#connection.run(parts.join(''), this.#run)
@@ -204,6 +208,10 @@ class MethodExecution implements StatementSender {
     if (statement.changedTable !== null) await this.#options.catalog.getWritable(statement.changedTable, [], this.#connection, this.#run)
     if (!statement.isPlainRead) this.#options.onWrite()
     const options = { ...this.#run, shape: statement.shape }
+    const { earlierVariables } = this.#options
+    if (earlierVariables !== undefined) refuseEarlierVariables(statement.words, earlierVariables, this.name)
+    const assigned = assignedBy(statement.words)
+    if (assigned.length > 0) await variablesOf(this.#connection).beforeAssigning(assigned, scope, this.#connection, options)
     if (orm !== undefined) {
       await runForOrm(this.#connection, statement, orm, options)
       return []

@@ -120,7 +120,10 @@ function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<s
             : `A quote or a comment is not closed in a statement for '${database}'.`,
         )
       const piece = rest.slice(0, skipped.length)
-      words += isName ? `\`${piece.slice(1, -1)}\`` : comment ? ' ' : "''"
+      if (comment) words += ' '
+      // The name of a user variable may be in any kind of quotes.
+      else if (part[at - 1] === '@') words += piece
+      else words += isName ? `\`${piece.slice(1, -1)}\`` : "''"
       text += escapes || isName || comment ? piece : piece.replaceAll('\\', '\\\\')
       at += skipped.length
     }

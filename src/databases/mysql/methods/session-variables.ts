@@ -3,57 +3,72 @@
  * variable such as `@tenant` belongs to the session, and no rollback clears it. So after a scope whose statements or
  * stored programs may have assigned one, the variables are reset.
  *
- * A reset restores the originals, which are the values that a pool or `init_connect` has given the new session. MariaDB
- * lists a session's variables. On MySQL, their names come from the app's statements and the bodies of stored programs.
+ * A reset restores the originals, which are the values that a pool or `init_connect` has given the new session. It takes
+ * the names from the server's list of the session's variables. If the account cannot read that list, they come from the
+ * app's statements and from the bodies of stored programs.
  */
-import type { Connection, ConnectionState, RunOptions } from '../../../connections/mysql/connection.ts'
+import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
 import { rowsOf } from '../../../connections/mysql/results.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
 import { readProgramBodies, readProgramFilter } from '../catalog/stored-programs.ts'
+import { clearingStatements, findVariableList, readVariableList } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
-import { assignedBy, variableNamed, variablesIn } from './user-variables.ts'
+import { variableNamed, variablesIn } from './user-variables.ts'
 
 /** How long the description of the stored programs is used before it is read again, in milliseconds. */
 const programsTtlMs = 5_000
 
-const listQuery = `select variable_name as name from information_schema.user_variables
-  where variable_value is not null and variable_name not rlike '^(headrace_original_[0-9]+|had_(global|schema)_trigger_grant)$'`
-const clearListedSql = `for listed in (${listQuery}) do
-  execute immediate concat('set @\`', replace(listed.name, '\`', '\`\`'), '\` = null'); end for`
-
 interface Programs {
   readonly mayRun: (call: MethodCall) => boolean
-  /** The variables that the programs mention, sorted. Null if the server lists a session's variables. */
-  readonly variables: readonly string[] | null
+  /** The result of `findVariableList`. */
+  readonly list: string | null
+  /** The variables that the programs mention, sorted. Empty if there is a list. */
+  readonly variables: readonly string[]
   readonly expiresAt: number
 }
+
+const mayUseVariables = ({ list, variables }: Programs): boolean => list !== null || variables.length > 0
 
 export class SessionVariables {
   /** The scope that may have assigned a variable since the last reset. */
   assigner: object | null = null
   #programs: Programs
-  /** Maps a variable to the expression for its original. */
-  readonly #originals: ReadonlyMap<string, string>
-  readonly #assignedByApp = new Set<string>()
+  readonly #multiStatements: boolean
+  /** Maps a variable to the copy of its original. A copy on the server keeps the value's type. */
+  readonly #copies = new Map<string, string>()
 
-  constructor(programs: Programs, originals: ReadonlyMap<string, string>) {
+  constructor(programs: Programs, multiStatements: boolean) {
     this.#programs = programs
-    this.#originals = originals
+    this.#multiStatements = multiStatements
   }
 
   /** Returns false if the programs now use other variables, whose originals this session may have lost. */
   adopt(programs: Programs): boolean {
     if (programs === this.#programs) return true
-    if (String(programs.variables) !== String(this.#programs.variables)) return false
+    if (programs.list !== this.#programs.list || String(programs.variables) !== String(this.#programs.variables)) return false
     // A program that was not known yet may have run.
-    if (programs.variables?.length !== 0) this.assigner = programs
+    if (mayUseVariables(programs)) this.assigner = programs
     this.#programs = programs
     return true
   }
 
+  /** True if the call may run a stored program that assigns a variable. */
   mayAssign(call: MethodCall): boolean {
-    const { variables, mayRun } = this.#programs
-    return variables?.length !== 0 && mayRun(call)
+    return mayUseVariables(this.#programs) && this.#programs.mayRun(call)
+  }
+
+  /** Call this before a statement of the app assigns these variables. */
+  async beforeAssigning(names: readonly string[], scope: object, connection: Connection, options: RunOptions): Promise<void> {
+    if (this.#programs.list === null) await this.saveOriginals(names, connection, options)
+    this.assigner = scope
+  }
+
+  async saveOriginals(names: readonly string[], connection: Connection, options: RunOptions): Promise<void> {
+    const unsaved = [...new Set(names)].filter((name) => !this.#copies.has(name))
+    if (unsaved.length === 0) return
+    const copies = unsaved.map((name, index) => [name, `@headrace_original_${this.#copies.size + index}`] as const)
+    await connection.run(`set ${copies.map(([name, copy]) => `${copy} = ${name}`).join(', ')}`, options)
+    for (const [name, copy] of copies) this.#copies.set(name, copy)
   }
 
   needsReset(scope: object): boolean {
@@ -61,24 +76,14 @@ export class SessionVariables {
   }
 
   async reset(connection: Connection, options: RunOptions): Promise<void> {
-    await connection.run(this.resetSql(), { ...options, shape: 'the reset of user variables' })
+    await runAll(connection, this.resetStatements(), this.#multiStatements, { ...options, shape: 'the reset of user variables' })
     this.assigner = null
-    this.#assignedByApp.clear()
   }
 
-  /** Records a call that is about to be sent. */
-  record(call: MethodCall, scope: object): void {
-    const names = assignedBy(call)
-    for (const name of names) this.#assignedByApp.add(name)
-    if (names.length > 0 || this.mayAssign(call)) this.assigner = scope
-  }
-
-  /** Returns one statement. */
-  resetSql(): string {
-    const names = new Set([...this.#assignedByApp, ...this.#originals.keys()])
-    const restore = [...names].map((name) => `${name} = ${this.#originals.get(name) ?? 'null'}`).join(', ')
-    if (this.#programs.variables !== null) return `set ${restore}`
-    return `begin not atomic ${clearListedSql}; ${restore === '' ? '' : `set ${restore};`} end`
+  resetStatements(): string[] {
+    const { list } = this.#programs
+    const restore = [...this.#copies].map(([name, copy]) => `${name} = ${copy}`).join(', ')
+    return [...(list === null ? [] : clearingStatements(list)), ...(restore === '' ? [] : [`set ${restore}`])]
   }
 }
 
@@ -89,14 +94,21 @@ export const variablesOf = ({ state }: Connection): SessionVariables => sessions
 
 /** Hands out the connections that run an app's calls, with their variables reset. */
 export class VariableGuard {
+  readonly #multiStatements: boolean
+  readonly #isMariadb: () => boolean
   #programs: Programs | null = null
+
+  constructor(multiStatements: boolean, isMariadb: () => boolean) {
+    this.#multiStatements = multiStatements
+    this.#isMariadb = isMariadb
+  }
 
   async acquire(open: () => Promise<Connection>, options: RunOptions): Promise<Connection> {
     for (;;) {
       const connection = await open()
       let isUsable = false
       try {
-        isUsable = await this.#prepare(connection, options)
+        isUsable = await this.#prepare(connection, { ...options, shape: 'the stored programs and their variables' })
         if (isUsable) return connection
       } finally {
         if (!isUsable) connection.destroy()
@@ -106,31 +118,25 @@ export class VariableGuard {
 
   /** Returns false if the session must be replaced. */
   async #prepare(connection: Connection, options: RunOptions): Promise<boolean> {
-    const query: QueryFunction = async (text) =>
-      rowsOf((await connection.run(text, { ...options, shape: 'the stored programs and their variables' }))[0])
-    if (this.#programs === null || performance.now() > this.#programs.expiresAt) this.#programs = await this.#readPrograms(query)
+    const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
+    if (this.#programs === null || performance.now() > this.#programs.expiresAt)
+      this.#programs = await readPrograms(query, this.#isMariadb())
     const programs = this.#programs
-    const session = sessions.get(connection.state) ?? new SessionVariables(programs, await saveOriginals(query, programs))
-    sessions.set(connection.state, session)
+    let session = sessions.get(connection.state)
+    if (session === undefined) {
+      session = new SessionVariables(programs, this.#multiStatements)
+      const names = programs.list === null ? programs.variables : (await readVariableList(query, programs.list)).map(variableNamed)
+      await session.saveOriginals(names, connection, options)
+      sessions.set(connection.state, session)
+    }
     if (!session.adopt(programs)) return false
     if (session.assigner !== null) await session.reset(connection, options)
     return true
   }
-
-  async #readPrograms(query: QueryFunction): Promise<Programs> {
-    const variables = (await listsVariables(query)) ? null : [...new Set((await readProgramBodies(query)).flatMap(variablesIn))].sort()
-    return { variables, mayRun: await readProgramFilter(query), expiresAt: performance.now() + programsTtlMs }
-  }
 }
 
-/** MariaDB's list comes from a plugin, which can be turned off. */
-export const listsVariables = async (query: QueryFunction): Promise<boolean> =>
-  (await query("select 1 from information_schema.plugins where plugin_name = 'user_variables' and plugin_status = 'ACTIVE'")).length > 0
-
-/** Copies the originals to further variables, which keeps their types. */
-async function saveOriginals(query: QueryFunction, { variables }: Programs): Promise<Map<string, string>> {
-  const names = variables ?? (await query(listQuery)).map(({ name }) => variableNamed(String(name)))
-  const originals = new Map(names.map((name, index) => [name, `@headrace_original_${index}`]))
-  if (originals.size > 0) await query(`set ${[...originals].map(([name, copy]) => `${copy} = ${name}`).join(', ')}`)
-  return originals
+async function readPrograms(query: QueryFunction, isMariadb: boolean): Promise<Programs> {
+  const list = await findVariableList(query, isMariadb)
+  const variables = list === null ? [...new Set((await readProgramBodies(query)).flatMap(variablesIn))].sort() : []
+  return { list, variables, mayRun: await readProgramFilter(query), expiresAt: performance.now() + programsTtlMs }
 }

@@ -5,8 +5,7 @@
 import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
-import type { MethodCall } from '../../sql/database-method-calls.ts'
-import type { DatabaseMethods } from './database-methods.ts'
+import type { DatabaseMethods, TableCall } from './database-methods.ts'
 import { variablesOf } from './session-variables.ts'
 
 /** Fewer calls are sent one by one, so that a lock timeout shows which rows were locked. */
@@ -16,7 +15,7 @@ const callsMax = 100
 const charactersMax = 256 * 1024
 
 interface ScopedCall {
-  readonly call: MethodCall
+  readonly call: TableCall
   readonly scope: object
 }
 
@@ -59,7 +58,7 @@ export class WritePipeline {
     for (const { call, scope } of this.calls.slice(at, at + callsMax)) {
       const statements = await this.#methods.statementsOf(call, connection, options)
       const needsReset = assigner !== null && assigner !== scope
-      const longer = [text, ...(needsReset ? [variables.resetSql()] : []), ...(statements ?? [])].join('; ')
+      const longer = [text, ...(needsReset ? variables.resetStatements() : []), ...(statements ?? [])].join('; ')
       if (statements === null || longer.length > charactersMax || !connection.fits(longer)) break
       ;[text, end] = [longer, end + 1]
       if (needsReset) assigner = null
