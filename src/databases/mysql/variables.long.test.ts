@@ -4,7 +4,7 @@ import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
-import { mysqld } from '../../dev-servers/mysql.ts'
+import { mysqld, onlyOn } from '../../dev-servers/mysql.ts'
 import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import type { ReadDatabase } from '../contract.ts'
 import { newGid } from '../test-support/engines.ts'
@@ -20,6 +20,8 @@ const programs = `create table plain (id int primary key);
   create view ranked as select next_rank() as place;
   create procedure switch_tenant() set @Tenant = x'ff00';
   create procedure terse() begin set@terse = 1; do concat('cc @',@last:=1,''); end;
+  create function café() returns text return @who := '';
+  create function greet() returns text return @who := 'hello';
   create procedure dynamic() begin set @text = 'set @inner = 1'; prepare step from @text; execute step; end`
 
 const value = async (database: ReadDatabase, sql: string) => Object.values((await database.run({ sql, params: [] }))[0] ?? {})[0]
@@ -37,7 +39,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     await server?.stop()
   })
 
-  /** The pool sets two variables in each new session. With `grants`, it uses an account that has only these privileges. */
+  /** The pool sets three variables in each new session. With `grants`, it uses an account that has only these privileges. */
   async function openShop(grants?: string) {
     const name = `shop${++count}`
     const url = new URL(server.url.replace(/test$/, name))
@@ -55,7 +57,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     const pool = mysql2.createPool(url.href)
     const sent: string[] = []
     pool.pool.on('connection', (connection) => {
-      connection.query("set @tenant = 7, @region = 'eu'")
+      connection.query("set @tenant = 7, @region = 'eu', @İl = ''")
       const query = connection.query.bind(connection) as (...args: unknown[]) => never
       connection.query = (options: string | { sql: string }, ...rest: unknown[]) => {
         sent.push(typeof options === 'string' ? options : options.sql)
@@ -88,6 +90,11 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     ['select 1, 2 into@from, @to', 'coalesce(@from, @to)', null],
     ['get diagnostics @count = number', '@count', null],
     ['select @region := 1', '@region', 'eu'],
+    ['select cafe()', '@who', null],
+    ['select gréet()', '@who', null],
+    [`select @${'名'.repeat(22)} := 1`, `@${'名'.repeat(22)}`, null],
+    ['select @number := 1', "coalesce(@number, 10) < '9'", 1],
+    ['select @İl := 1', '@İl', ''],
     ['call switch_tenant()', '@tenant', 7],
     ["select @'it''s' := 1, @é := 1", "coalesce(@`it's`, @é)", null],
   ])('after %s, resets %s', async (statement, variable, original) => {
@@ -114,6 +121,20 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
         await admin.query(`set ${['@any', ...variablesIn(text)].map((name) => `${name} = null`).join()}`)
       }),
     )
+  })
+
+  it('leaves the result of the previous statement to a statement that assigns it', async () => {
+    const { participant } = await openShop()
+    const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    await branch.database.sql`insert into plain values (1), (2)`
+    expect(await value(branch.database, 'select @inserted := row_count()')).toBe(2)
+  })
+
+  it.skipIf(onlyOn('MariaDB') !== '')(`refuses a default that assigns a variable${onlyOn('MariaDB')}`, async () => {
+    const { transact } = await openShop()
+    await admin.query("create table counted (n int default (@n := 1)); create table texts (`a:=` text default '@n := 1')")
+    await transact('insert into texts values ()')
+    await expect(transact('insert into counted values ()')).rejects.toThrow('assigns a user variable')
   })
 
   it('sends no reset after calls that cannot run a program', async () => {

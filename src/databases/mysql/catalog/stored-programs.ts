@@ -25,10 +25,17 @@ union all select ${asText('routine_definition')} from information_schema.routine
 
 const writeKeyword = /\b(?:insert|replace|update|delete)\b/i
 
-/** Returns a pattern that finds any of the names as a whole word. In quotes, a name's own quotes are doubled. */
+/**
+ * Returns a pattern that finds any of the names as a whole word. In quotes, a name's own quotes are doubled. The names of
+ * routines ignore accents, so a CALL, and a function with an accent, always match.
+ */
 function patternOf(rows: readonly { readonly name?: unknown }[]): RegExp {
-  const names = rows.map(({ name }) => String(name).replace(/[^\w\u0080-\uffff]/g, '\\$&+'))
-  return new RegExp(`(?<![\\w$])(?:${names.join('|') || '(?!)'})(?![\\w$])`, 'i')
+  const names = rows.map(({ name }) =>
+    String(name)
+      .replace(/[^\w\u0080-\uffff]/g, '\\$&+')
+      .replace(/[\u00c0-\u024f\u1e00-\u1eff]/g, '.'),
+  )
+  return new RegExp(`(?<![\\w$])(?:${['call', ...names].join('|')})(?![\\w$])|[\\u00c0-\\u1fff][\\w$]*\`?\\s*\\(`, 'i')
 }
 
 /** Returns a function that is true for a call that may run a stored program. */

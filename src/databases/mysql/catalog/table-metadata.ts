@@ -144,7 +144,7 @@ export class TableMetadataCache {
     return found
   }
 
-  /** Like `get`, but throws 'statement-refused' if the table's storage engine cannot roll back a write. */
+  /** Like `get`, but throws 'statement-refused' if the table's storage engine cannot roll back a write, or if a default assigns a user variable. */
   async getWritable(name: string, columns: readonly string[], connection: Connection, options: RunOptions): Promise<TableMetadata> {
     const table = await this.get(name, columns, connection, options)
     if (table.engine !== null && table.engine.toLowerCase() !== 'innodb') {
@@ -154,6 +154,14 @@ export class TableMetadataCache {
         'statement-refused',
         `The table '${name}' of MySQL '${this.#database}' has the engine ${table.engine}, whose changes no transaction can undo. Run: alter table ${name} engine=InnoDB.`,
         { details: { database: this.#database, table: name, engine: table.engine } },
+      )
+    }
+    if (assignsVariable(table.definition ?? '')) {
+      this.invalidate(name)
+      throw new HeadraceError(
+        'statement-refused',
+        `A default of the table '${name}' of MySQL '${this.#database}' assigns a user variable, which would reach the rows of other commands. Assign it in a trigger.`,
+        { details: { database: this.#database, table: name } },
       )
     }
     return table
@@ -206,6 +214,9 @@ function defaultOf({ name, extra, otherwise: defaultValue }: Row): [name: string
 
 /** Quotes an identifier. */
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
+
+const assignsVariable = (definition: string): boolean =>
+  definition.includes(':=') && definition.replace(/`[^`]*`|'(?:[^'\\]|\\.)*'/gs, '').includes(':=')
 
 export const definitionQuery = (name: string): string => `show create table ${quoted(name).replace('.', '`.`')}`
 

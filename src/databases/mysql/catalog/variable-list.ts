@@ -5,11 +5,14 @@
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
-const isSet = 'variable_value is not null'
+/** MySQL shows an empty string as NULL, so its list includes the variables without a value. */
 const lists = {
-  mariadb: `from information_schema.user_variables where ${isSet}`,
-  mysql: `from performance_schema.user_variables_by_thread where thread_id = ps_current_thread_id() and ${isSet}`,
+  mariadb: 'from information_schema.user_variables where variable_value is not null',
+  mysql: 'from performance_schema.user_variables_by_thread where thread_id = ps_current_thread_id()',
 }
+
+/** A variable that is never assigned. Unlike the literal NULL, it also replaces the type of a variable on MariaDB. */
+export const unset = '@headrace_unset'
 
 /** Leaves out the variables in which Headrace keeps facts about the session. */
 const isNotOwn = "variable_name not rlike '^(headrace_original_[0-9]+|had_(global|schema)_trigger_grant)$'"
@@ -31,7 +34,7 @@ export const readVariableList = async (query: QueryFunction, list: string): Prom
 /** Returns statements that set the listed variables to NULL. They need no response, so they can share a round trip with others. */
 export const clearingStatements = (list: string): string[] => [
   `select /*+ set_var(group_concat_max_len = 1048576) */ concat('set @headrace_reset = null',
-    coalesce(group_concat(', @\`', replace(variable_name, '\`', '\`\`'), '\` = null' separator ''), ''))
+    coalesce(group_concat(', @\`', replace(variable_name, '\`', '\`\`'), '\` = ${unset}' separator ''), ''))
   into @headrace_reset ${list} and ${isNotOwn}`,
   'prepare headrace_reset from @headrace_reset',
   'execute headrace_reset',

@@ -26,7 +26,7 @@ import { runForOrm } from './orm-statements.ts'
 import { statementOf } from './raw-sql.ts'
 import { changedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { variablesOf } from './session-variables.ts'
-import { assignedBy, refuseEarlierVariables } from './user-variables.ts'
+import { refuseEarlierVariables } from './user-variables.ts'
 import type { Quote } from './values.ts'
 
 /** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
@@ -210,8 +210,7 @@ class MethodExecution implements StatementSender {
     const options = { ...this.#run, shape: statement.shape }
     const { earlierVariables } = this.#options
     if (earlierVariables !== undefined) refuseEarlierVariables(statement.words, earlierVariables, this.name)
-    const assigned = assignedBy(statement.words)
-    if (assigned.length > 0) await variablesOf(this.#connection).beforeAssigning(assigned, scope, this.#connection, options)
+    await variablesOf(this.#connection).record(statement.words, scope, this.#connection, options)
     if (orm !== undefined) {
       await runForOrm(this.#connection, statement, orm, options)
       return []

@@ -11,12 +11,15 @@ import { type Connection, type ConnectionState, type RunOptions, runAll } from '
 import { rowsOf } from '../../../connections/mysql/results.ts'
 import type { MethodCall } from '../../sql/database-method-calls.ts'
 import { readProgramBodies, readProgramFilter } from '../catalog/stored-programs.ts'
-import { clearingStatements, findVariableList, readVariableList } from '../catalog/variable-list.ts'
+import { clearingStatements, findVariableList, readVariableList, unset } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
-import { variableNamed, variablesIn } from './user-variables.ts'
+import { assignedBy, variableNamed, variablesIn } from './user-variables.ts'
 
 /** How long the description of the stored programs is used before it is read again, in milliseconds. */
 const programsTtlMs = 5_000
+
+/** Matches a statement whose result would change if another statement were sent before it. */
+const readsLastResult = /\b(?:row_count|found_rows|diagnostics|warning_count|error_count)\b/i
 
 interface Programs {
   readonly mayRun: (call: MethodCall) => boolean
@@ -57,9 +60,12 @@ export class SessionVariables {
     return mayUseVariables(this.#programs) && this.#programs.mayRun(call)
   }
 
-  /** Call this before a statement of the app assigns these variables. */
-  async beforeAssigning(names: readonly string[], scope: object, connection: Connection, options: RunOptions): Promise<void> {
-    if (this.#programs.list === null) await this.saveOriginals(names, connection, options)
+  /** Call this with the `words` of an app's statement, before it is sent. */
+  async record(words: string, scope: object, connection: Connection, options: RunOptions): Promise<void> {
+    const names = assignedBy(words)
+    if (names.length === 0) return
+    if (this.#programs.list === null && !readsLastResult.test(words)) await this.saveOriginals(names, connection, options)
+    for (const name of names) if (!this.#copies.has(name)) this.#copies.set(name, unset)
     this.assigner = scope
   }
 
@@ -82,7 +88,11 @@ export class SessionVariables {
 
   resetStatements(): string[] {
     const { list } = this.#programs
-    const restore = [...this.#copies].map(([name, copy]) => `${name} = ${copy}`).join(', ')
+    // The server may take two names for the same variable. The earlier copy is then the original.
+    const restore = [...this.#copies]
+      .reverse()
+      .map(([name, copy]) => `${name} = ${copy}`)
+      .join(', ')
     return [...(list === null ? [] : clearingStatements(list)), ...(restore === '' ? [] : [`set ${restore}`])]
   }
 }

@@ -1,4 +1,4 @@
-/** Finds user variables, such as `@tenant`, in SQL text. Each is returned in lower case, and in quotes only if it needs them. */
+/** Finds user variables, such as `@tenant`, in SQL text. A returned name has its ASCII letters in lower case, and quotes only if it needs them. */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { quoted } from '../catalog/table-metadata.ts'
 
@@ -9,7 +9,8 @@ const variable = new RegExp(`(?<!@)@(?=${plainName}|${quotedName})`, 'g')
 const target = `@(?:[^\\s@:'"\`,]|'[^']*'|"[^"]*"|\`[^\`]*\`)+`
 const assignment = new RegExp(`${target}\\s*:=|\\binto\\s*${target}(?:\\s*,\\s*${target})*|^\\W*(?:call|get)\\b.*`, 'gis')
 
-export const variableNamed = (name: string): string => `@${/^[\w$.]+$/.test(name) ? name : quoted(name)}`.toLowerCase()
+export const variableNamed = (name: string): string =>
+  `@${/^[\w$.]+$/.test(name) ? name : quoted(name)}`.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
 
 export const variablesIn = (text: string): string[] =>
   Array.from(text.matchAll(variable), ([, plain, quote = '', name = '']) => variableNamed(plain ?? name.replaceAll(quote + quote, quote)))
