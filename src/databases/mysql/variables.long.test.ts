@@ -13,15 +13,16 @@ import { variablesIn } from './methods/user-variables.ts'
 
 const missing = serverMissing('mariadb')
 const programs = `create table plain (id int primary key);
-  create table \`a (note)\` (id int primary key);
+  create table \`a[note\` (id int primary key);
   create procedure remember(who text) select who into @who;
-  create trigger on_note before insert on \`a (note)\` for each row call remember(concat('@ ', ' @"😀" @"a "', new.id));
+  create trigger on_note before insert on \`a[note\` for each row call remember(concat('@ ', ' @"😀" @"a "', new.id));
   create function next_rank() returns int return @\`the rank\` := coalesce(@\`the rank\`, 0) + 1;
   create view ranked as select next_rank() as place;
   create procedure switch_tenant() set @Tenant = x'ff00';
   create procedure terse() begin set@terse = 1; do concat('cc @',@last:=1,''); end;
   create function café() returns text return @who := '';
   create function greet() returns text return @who := 'hello';
+  create procedure travel() set time_zone = '+09:00', foreign_key_checks = 0;
   create procedure dynamic() begin set @text = 'set @inner = 1'; prepare step from @text; execute step; end`
 
 const value = async (database: ReadDatabase, sql: string) => Object.values((await database.run({ sql, params: [] }))[0] ?? {})[0]
@@ -33,6 +34,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
   beforeAll(async () => {
     server = await startMariadb({ settings: { [mysqld() === null ? 'user_variables' : 'performance_schema']: isListed ? 'ON' : 'OFF' } })
     admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
+    await admin.query('set global group_concat_max_len = 1024')
   })
   afterAll(async () => {
     admin?.destroy()
@@ -40,7 +42,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
   })
 
   /** The pool sets three variables in each new session. With `grants`, it uses an account that has only these privileges. */
-  async function openShop(grants?: string) {
+  async function openShop(grants?: string, grantMore?: (name: string) => Promise<void>) {
     const name = `shop${++count}`
     const url = new URL(server.url.replace(/test$/, name))
     await admin.query(`create database ${name} character set utf8mb4; use ${name}; ${programs}`)
@@ -52,6 +54,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
         `create user ${name}@'127.0.0.1'; grant select, insert, update, delete, ${grants} on ${name}.* to ${name}@'127.0.0.1'`,
       )
       if (mysqld() !== null) await admin.query(`grant select on performance_schema.user_variables_by_thread to ${name}@'127.0.0.1'`)
+      await grantMore?.(name)
       Object.assign(url, { username: name, password: '' })
     }
     const pool = mysql2.createPool(url.href)
@@ -81,7 +84,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
   }
 
   it.each([
-    ['insert into `a (note)` values (1)', '@who', null],
+    ['insert into `a[note` values (1)', '@who', null],
     ["call REMEMBER('ann')", '@who', null],
     ['select * from ranked', '@`the rank`', null],
     ['call dynamic()', '@inner', null],
@@ -93,8 +96,12 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     ['select cafe()', '@who', null],
     ['select gréet()', '@who', null],
     [`select @${'名'.repeat(22)} := 1`, `@${'名'.repeat(22)}`, null],
-    ['select @number := 1', "coalesce(@number, 10) < '9'", 1],
+    // Each server gives the result of a new session.
+    mysqld() === null ? ['select @n := 1', "coalesce(@n, 10) < '9'", 1] : ['select @n := 1', 'greatest(coalesce(@n, 9), 10)', 10],
     ['select @İl := 1', '@İl', ''],
+    ['select @`ﾕｰ` := 1', '@`ﾕｰ`', null],
+    ['select @region := 1 as diagnostics', '@region', 'eu'],
+    ['call travel', 'concat(@@time_zone, @@foreign_key_checks + 0)', '+00:001'],
     ['call switch_tenant()', '@tenant', 7],
     ["select @'it''s' := 1, @é := 1", "coalesce(@`it's`, @é)", null],
   ])('after %s, resets %s', async (statement, variable, original) => {
@@ -115,7 +122,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
   })
 
   it('finds only valid names in any text', async () => {
-    const unit = fc.constantFrom(...'@@@`\'" a.$\\;\n\0é\u00a0😀', 'x'.repeat(62))
+    const unit = fc.constantFrom(...'@@@`\'" a.$\\;\n\t\x01\0ﾕ\uffffé\u00a0😀', 'x'.repeat(62))
     await fc.assert(
       fc.asyncProperty(fc.string({ unit, size: 'medium' }), async (text) => {
         await admin.query(`set ${['@any', ...variablesIn(text)].map((name) => `${name} = null`).join()}`)
@@ -141,7 +148,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     const { transact, sent } = await openShop()
     await transact('select 1')
     sent.length = 0
-    await transact('insert into plain values (1)', 'select * from `a (note)`', 'select 1')
+    await transact('insert into plain (id) values (abs(1))', 'select count(*) from `a[note`', 'select 1')
     expect(sent.filter((text) => text.includes('@tenant'))).toEqual([])
     await transact('select * from ranked', 'select 1')
     expect(sent.filter((text) => text.includes('@tenant'))).toHaveLength(1)
@@ -161,11 +168,23 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
 
   it.runIf(isListed)(`resets the variables of hidden programs${skipSuffix(isListed ? null : 'skipped: needs the list')}`, async () => {
     const { transact } = await openShop('execute')
-    expect(await transact('insert into `a (note)` values (1)', 'select @who')).toBeNull()
+    expect(await transact('insert into `a[note` values (1)', 'select @who')).toBeNull()
     expect(await transact('select * from ranked', 'select * from ranked')).toBe(1)
     const many = Array.from({ length: 200 }, (_, index) => `@variable_${index}`)
     expect(await transact(`do ${many.join(' := 1, ')} := 1`, `select coalesce(${many.join()})`)).toBeNull()
   })
+
+  it.runIf(isListed)(
+    `resets the variables of a function that a role may run${skipSuffix(isListed ? null : 'skipped: needs the list')}`,
+    async () => {
+      const { transact } = await openShop('trigger', async (name) => {
+        const account = `${name}@'127.0.0.1'`
+        await admin.query(`create role greeter; grant execute on function greet to greeter; grant greeter to ${account};
+        set default role greeter ${mysqld() === null ? 'for' : 'to'} ${account}`)
+      })
+      expect(await transact('select greet()', 'select @who')).toBeNull()
+    },
+  )
 
   it.each([undefined, 'execute', 'trigger'])(
     'warns if only the hidden programs could name the variables, with grants: %s',

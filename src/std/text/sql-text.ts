@@ -22,8 +22,11 @@ export function isPlainRead(parts: readonly string[]): boolean {
   const statement = text.slice(firstWordIndex(text))
   if (!/^(select|values|table)\b/i.test(statement)) return false
   if (/\b(into|for)\b|\bwith\b[\s\S]*\b(insert|update|delete|merge)\b/i.test(statement)) return false
-  return !/([\w"`\u0080-\uffff]\$*|\*\/|(--|#)[^\n]*\n)\s*\(/.test(statement.replace(pureCalls, ''))
+  return !callsUnknownFunction(statement)
 }
+
+export const callsUnknownFunction = (text: string): boolean =>
+  /([\w"`\u0080-\uffff]\$*|\*\/|(--|#)[^\n]*\n)\s*\(/.test(text.replace(pureCalls, ''))
 
 /**
  * Returns the index of the first word of a statement, skipping whitespace, semicolons and comments. Block comments may

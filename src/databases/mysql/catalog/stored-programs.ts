@@ -1,9 +1,8 @@
 /**
- * Tells which calls may run a stored program, that is, a trigger, a function or a procedure. A call is judged by the names
- * in its text, so a column with the name of a view counts too. That only costs a statement.
+ * Tells which names lead to a stored program, that is, a trigger, a function or a procedure. A statement is searched for
+ * these names, so a column with the name of a view counts too. That only costs a statement.
  */
 import { grantedSql, seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
-import type { MethodCall } from '../../sql/database-method-calls.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
 /** MySQL's views differ in their collations, which a union refuses. */
@@ -23,30 +22,19 @@ const definitionsQuery = `select ${asText('action_statement')} as body from info
 union all select ${asText('routine_definition')} from information_schema.routines
   where routine_schema <> 'sys' and routine_definition like '%@%'`
 
-const writeKeyword = /\b(?:insert|replace|update|delete)\b/i
-
-/**
- * Returns a pattern that finds any of the names as a whole word. In quotes, a name's own quotes are doubled. The names of
- * routines ignore accents, so a CALL, and a function with an accent, always match.
- */
+/** Returns a pattern that finds any of the names as a whole word. In quotes, a name's own quotes are doubled. */
 function patternOf(rows: readonly { readonly name?: unknown }[]): RegExp {
-  const names = rows.map(({ name }) =>
-    String(name)
-      .replace(/[^\w\u0080-\uffff]/g, '\\$&+')
-      .replace(/[\u00c0-\u024f\u1e00-\u1eff]/g, '.'),
-  )
-  return new RegExp(`(?<![\\w$])(?:${['call', ...names].join('|')})(?![\\w$])|[\\u00c0-\\u1fff][\\w$]*\`?\\s*\\(`, 'i')
+  const names = rows.map(({ name }) => String(name).replace(/[^\w\u0080-\uffff]/g, '\\$&+'))
+  return new RegExp(`(?<![\\w$])(?:${names.join('|') || '(?!)'})(?![\\w$])`, 'i')
 }
 
-/** Returns a function that is true for a call that may run a stored program. */
-export async function readProgramFilter(query: QueryFunction): Promise<(call: MethodCall) => boolean> {
+/** `text` is the name of a table, or the `words` of a statement. */
+export type ProgramFilter = (text: string, writes: boolean) => boolean
+
+export async function readProgramFilter(query: QueryFunction): Promise<ProgramFilter> {
   const rows = await query(namesQuery)
   const [inWrite, inRead] = [patternOf(rows), patternOf(rows.filter(({ kind }) => kind === 'any'))]
-  return (call) => {
-    if (call.method !== 'sql') return (call.method === 'selectIn' || call.method === 'selectKeys' ? inRead : inWrite).test(call.table)
-    const text = call.parts.join('?')
-    return (writeKeyword.test(text) ? inWrite : inRead).test(text)
-  }
+  return (text, writes) => (writes ? inWrite : inRead).test(text)
 }
 
 /** Returns the bodies of the stored programs that may use a user variable, as far as the account can see them. */

@@ -4,9 +4,10 @@
  */
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/database-method-calls.ts'
+import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall, TableCall } from '../../sql/database-method-calls.ts'
 import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { positionsOf } from '../../sql/returning.ts'
+import { isCatalogQuery } from '../../sql/table-schema.ts'
 import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { keySignatureOf, quoted, type TableMetadata } from '../catalog/table-metadata.ts'
 import { MetadataCheck, type MetadataCheckOptions } from '../catalog/metadata-check.ts'
@@ -38,8 +39,6 @@ const statementCharactersMax = 4 * 1024 ** 2
  * divided by three, because a character may take three bytes.
  */
 const headBytesMax = 64 * 1024
-
-export type TableCall = Exclude<MethodCall, SqlCall>
 
 export interface DatabaseMethodsOptions extends MetadataCheckOptions {
   readonly names: IdentifierQuoter
@@ -88,7 +87,7 @@ export class DatabaseMethods {
   async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
     const variables = variablesOf(connection)
     if (variables.needsReset(scope)) await variables.reset(connection, options)
-    if (variables.mayAssign(call)) variables.assigner = scope
+    if (call.method !== 'sql' && variables.mayAssign(call)) variables.assigner = scope
     try {
       const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)
       return await (call.method === 'sql' ? execution.sql(call, scope) : this.#run(call, execution))
@@ -210,7 +209,7 @@ class MethodExecution implements StatementSender {
     const options = { ...this.#run, shape: statement.shape }
     const { earlierVariables } = this.#options
     if (earlierVariables !== undefined) refuseEarlierVariables(statement.words, earlierVariables, this.name)
-    await variablesOf(this.#connection).record(statement.words, scope, this.#connection, options)
+    if (!isCatalogQuery(parts)) await variablesOf(this.#connection).record(statement.words, scope, this.#connection, options)
     if (orm !== undefined) {
       await runForOrm(this.#connection, statement, orm, options)
       return []

@@ -6,7 +6,7 @@
  */
 import type { SqlParameter } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { functionCallPattern, isPlainRead } from '../../../std/text/sql-text.ts'
+import { callsUnknownFunction, functionCallPattern, isPlainRead } from '../../../std/text/sql-text.ts'
 import { type ListExpansionOptions, expandLists } from '../../sql/list-parameters.ts'
 import { refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
 import { hexLiteral, literal, type Quote } from './values.ts'
@@ -186,6 +186,15 @@ function onlyReads(words: string): boolean {
     words.replace(/^[\s(]*(show|explain|describe|desc)?\b/i, (_, word) => (word ? 'select' : '')).replace(builtInCalls, ',('),
   ])
 }
+
+/** What else precedes a parenthesis in ordinary writes. */
+const builtInWriteCalls = functionCallPattern('value index uuid last_insert_id row_count json_set')
+const columnList = /\binto\s+(?:`[^`]+`|[\w$\u0080-\uffff]+)\s*\(/i
+
+/** Returns true if the statement may call a procedure or a function that is not built in. */
+export const mayCallRoutine = (words: string): boolean =>
+  /^\W*call\b/i.test(words) ||
+  callsUnknownFunction(words.replace(columnList, ',(').replace(builtInCalls, ',(').replace(builtInWriteCalls, ',('))
 
 const writeTargetPattern =
   /^[\s(;]*(?:(?:insert|replace)\s+(?:(?:low_priority|delayed|high_priority|ignore|into)\s+)*|update\s+(?:(?:low_priority|ignore)\s+)*|delete\s+(?:(?:low_priority|quick|ignore)\s+)*from\s+)(`[^`]+`|[\w$\u0080-\uffff]+)(?:\s*\.\s*(`[^`]+`|[\w$\u0080-\uffff]+))?/i

@@ -5,24 +5,33 @@
  *
  * A reset restores the originals, which are the values that a pool or `init_connect` has given the new session. It takes
  * the names from the server's list of the session's variables. If the account cannot read that list, they come from the
- * app's statements and from the bodies of stored programs.
+ * app's statements and from the bodies of stored programs. A reset also restores some settings, which a program may change.
  */
 import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
 import { rowsOf } from '../../../connections/mysql/results.ts'
-import type { MethodCall } from '../../sql/database-method-calls.ts'
-import { readProgramBodies, readProgramFilter } from '../catalog/stored-programs.ts'
-import { clearingStatements, findVariableList, readVariableList, unset } from '../catalog/variable-list.ts'
+import type { TableCall } from '../../sql/database-method-calls.ts'
+import { type ProgramFilter, readProgramBodies, readProgramFilter } from '../catalog/stored-programs.ts'
+import { clearingStatements, findVariableList, readVariableList, unsetValue } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
+import { mayCallRoutine } from './raw-sql.ts'
 import { assignedBy, variableNamed, variablesIn } from './user-variables.ts'
 
 /** How long the description of the stored programs is used before it is read again, in milliseconds. */
 const programsTtlMs = 5_000
 
 /** Matches a statement whose result would change if another statement were sent before it. */
-const readsLastResult = /\b(?:row_count|found_rows|diagnostics|warning_count|error_count)\b/i
+const readsLastResult = /\b(?:row_count|found_rows)\s*\(|^\W*get\b|@@[\w.]*(?:warning|error)_count/i
+const writeKeyword = /\b(?:insert|replace|update|delete)\b/i
+
+/** The settings that change results, and that every account may set. The server itself restores the SQL mode after a program. */
+const settings = `time_zone foreign_key_checks unique_checks sql_select_limit sql_auto_is_null group_concat_max_len
+  div_precision_increment lc_time_names default_week_format`
+  .split(/\s+/)
+  .map((name) => `@@session.${name}`)
 
 interface Programs {
-  readonly mayRun: (call: MethodCall) => boolean
+  readonly mayRun: ProgramFilter
+  readonly isMariadb: boolean
   /** The result of `findVariableList`. */
   readonly list: string | null
   /** The variables that the programs mention, sorted. Empty if there is a list. */
@@ -30,15 +39,13 @@ interface Programs {
   readonly expiresAt: number
 }
 
-const mayUseVariables = ({ list, variables }: Programs): boolean => list !== null || variables.length > 0
-
 export class SessionVariables {
   /** The scope that may have assigned a variable since the last reset. */
   assigner: object | null = null
   #programs: Programs
   readonly #multiStatements: boolean
-  /** Maps a variable to the copy of its original. A copy on the server keeps the value's type. */
-  readonly #copies = new Map<string, string>()
+  /** Maps a variable or a setting to the expression for its original. */
+  readonly #originals = new Map<string, string>()
 
   constructor(programs: Programs, multiStatements: boolean) {
     this.#programs = programs
@@ -50,31 +57,36 @@ export class SessionVariables {
     if (programs === this.#programs) return true
     if (programs.list !== this.#programs.list || String(programs.variables) !== String(this.#programs.variables)) return false
     // A program that was not known yet may have run.
-    if (mayUseVariables(programs)) this.assigner = programs
+    this.assigner = programs
     this.#programs = programs
     return true
   }
 
-  /** True if the call may run a stored program that assigns a variable. */
-  mayAssign(call: MethodCall): boolean {
-    return mayUseVariables(this.#programs) && this.#programs.mayRun(call)
+  mayAssign({ method, table }: TableCall): boolean {
+    return this.#programs.mayRun(table, method !== 'selectIn' && method !== 'selectKeys')
   }
 
   /** Call this with the `words` of an app's statement, before it is sent. */
   async record(words: string, scope: object, connection: Connection, options: RunOptions): Promise<void> {
+    const { list, mayRun, isMariadb } = this.#programs
     const names = assignedBy(words)
-    if (names.length === 0) return
-    if (this.#programs.list === null && !readsLastResult.test(words)) await this.saveOriginals(names, connection, options)
-    for (const name of names) if (!this.#copies.has(name)) this.#copies.set(name, unset)
-    this.assigner = scope
+    if (list === null && names.length > 0 && !readsLastResult.test(words)) await this.saveOriginals(names, connection, options)
+    for (const name of names) if (!this.#originals.has(name)) this.#originals.set(name, unsetValue(isMariadb))
+    if (names.length > 0 || mayCallRoutine(words) || mayRun(words, writeKeyword.test(words))) this.assigner = scope
   }
 
+  /** Copies the values to further variables on the server, which keeps their types. */
   async saveOriginals(names: readonly string[], connection: Connection, options: RunOptions): Promise<void> {
-    const unsaved = [...new Set(names)].filter((name) => !this.#copies.has(name))
+    const unsaved = [...new Set(names)].filter((name) => !this.#originals.has(name))
     if (unsaved.length === 0) return
-    const copies = unsaved.map((name, index) => [name, `@headrace_original_${this.#copies.size + index}`] as const)
-    await connection.run(`set ${copies.map(([name, copy]) => `${copy} = ${name}`).join(', ')}`, options)
-    for (const [name, copy] of copies) this.#copies.set(name, copy)
+    const copies = unsaved.map((name, index) => [name, `@headrace_original_${this.#originals.size + index}`] as const)
+    const statements = [
+      `set ${copies.map(([name, copy]) => `${copy} = ${name}`).join(', ')}`,
+      `select concat(${copies.map(([, copy]) => `if(${copy} is null, 'y', 'n')`).join(', ')}) as is_unset`,
+    ]
+    const isUnset = String(rowsOf((await runAll(connection, statements, this.#multiStatements, options))[1])[0]?.['is_unset'])
+    for (const [index, [name, copy]] of copies.entries())
+      this.#originals.set(name, isUnset[index] === 'y' ? unsetValue(this.#programs.isMariadb) : copy)
   }
 
   needsReset(scope: object): boolean {
@@ -87,13 +99,10 @@ export class SessionVariables {
   }
 
   resetStatements(): string[] {
-    const { list } = this.#programs
-    // The server may take two names for the same variable. The earlier copy is then the original.
-    const restore = [...this.#copies]
-      .reverse()
-      .map(([name, copy]) => `${name} = ${copy}`)
-      .join(', ')
-    return [...(list === null ? [] : clearingStatements(list)), ...(restore === '' ? [] : [`set ${restore}`])]
+    const { list, isMariadb } = this.#programs
+    // The server may take two names for the same variable. The value that was saved first is then the original.
+    const assignments = [...this.#originals].reverse().map(([name, original]) => `${name} = ${original}`)
+    return [...(list === null ? [] : clearingStatements(list, isMariadb)), `set ${assignments.join(', ')}`]
   }
 }
 
@@ -136,7 +145,7 @@ export class VariableGuard {
     if (session === undefined) {
       session = new SessionVariables(programs, this.#multiStatements)
       const names = programs.list === null ? programs.variables : (await readVariableList(query, programs.list)).map(variableNamed)
-      await session.saveOriginals(names, connection, options)
+      await session.saveOriginals([...settings, ...names], connection, options)
       sessions.set(connection.state, session)
     }
     if (!session.adopt(programs)) return false
@@ -148,5 +157,5 @@ export class VariableGuard {
 async function readPrograms(query: QueryFunction, isMariadb: boolean): Promise<Programs> {
   const list = await findVariableList(query, isMariadb)
   const variables = list === null ? [...new Set((await readProgramBodies(query)).flatMap(variablesIn))].sort() : []
-  return { list, variables, mayRun: await readProgramFilter(query), expiresAt: performance.now() + programsTtlMs }
+  return { isMariadb, list, variables, mayRun: await readProgramFilter(query), expiresAt: performance.now() + programsTtlMs }
 }

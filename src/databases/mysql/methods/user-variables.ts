@@ -3,8 +3,8 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { quoted } from '../catalog/table-metadata.ts'
 
 /** The strings of a stored program match too. So matches may overlap, and only names that the server accepts are found. */
-const plainName = /([\w$.\u0080-\ud7ff]{1,64})(?![\w$.])/.source
-const quotedName = /(?<quote>[`'"])((?:(?!\k<quote>)[ -\ud7ff]|\k<quote>{2}){1,64})(?<! )\k<quote>/.source
+const plainName = /([\w$.\u0080-\ud7ff\ue000-\uffff]{1,64})(?![\w$.])/.source
+const quotedName = /(?<quote>[`'"])((?:(?!\k<quote>)[^\0\ud800-\udfff]|\k<quote>{2}){1,64})(?<![ \t-\r])\k<quote>/.source
 const variable = new RegExp(`(?<!@)@(?=${plainName}|${quotedName})`, 'g')
 const target = `@(?:[^\\s@:'"\`,]|'[^']*'|"[^"]*"|\`[^\`]*\`)+`
 const assignment = new RegExp(`${target}\\s*:=|\\binto\\s*${target}(?:\\s*,\\s*${target})*|^\\W*(?:call|get)\\b.*`, 'gis')

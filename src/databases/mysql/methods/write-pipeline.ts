@@ -5,7 +5,8 @@
 import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
-import type { DatabaseMethods, TableCall } from './database-methods.ts'
+import type { TableCall } from '../../sql/database-method-calls.ts'
+import type { DatabaseMethods } from './database-methods.ts'
 import { variablesOf } from './session-variables.ts'
 
 /** Fewer calls are sent one by one, so that a lock timeout shows which rows were locked. */
