@@ -86,6 +86,8 @@ export interface Branch {
   readonly client: unknown
   /** False only if the branch has sent nothing but plain reads. Such a branch can be left out of the commit protocol. */
   readonly wrote: boolean
+  /** Sets `wrote` if a plain read has written, such as through a view that calls a function. No call may be in flight. */
+  detectWrites?(): Promise<void>
   /**
    * Changes `lockTimeoutMs` to `ms` for the following statements. Must not be called inside a savepoint.
    *

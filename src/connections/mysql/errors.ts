@@ -29,6 +29,7 @@ export const errno = Object.freeze({
   interrupted: 1317,
   packetTooLarge: 1153,
   savepointMissing: 1305,
+  tableSkipped: 1684,
   unknownXid: 1397,
   begunAlready: 1399,
   workOutsideXa: 1400,

@@ -292,7 +292,7 @@ async function checkStorageEngines(query: QueryFunction, name: string): Promise<
 
 async function checkStoredPrograms(query: QueryFunction, name: string): Promise<Finding[]> {
   const isMariadb = /mariadb/i.test(String((await query('select version() as version'))[0]?.['version']))
-  if ((await findVariableList(query, isMariadb)) !== null || !(await mayHidePrograms(query))) return []
+  if ((await findVariableList(query, isMariadb)) !== null || !(isMariadb || (await mayHidePrograms(query)))) return []
   return [
     {
       name: 'stored programs',

@@ -166,6 +166,22 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     expect(await transact('insert into plain values (1)', 'select @late')).toBeNull()
   })
 
+  it.runIf(isListed)(
+    `knows the trigger of a table that is being altered${skipSuffix(isListed ? null : 'skipped: needs the list')}`,
+    async () => {
+      const { transact } = await openShop()
+      const now = performance.now.bind(performance)
+      let aheadMs = 0
+      const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + aheadMs)
+      afterTest(() => clock.mockRestore())
+      for (let round = 0; round < 20; round++) {
+        aheadMs += 5_000
+        await Promise.all([admin.query("alter table `a[note` comment 'altered';".repeat(10)), transact('select 1')])
+        expect(await transact('insert into `a[note` values (1)', 'select @who')).toBeNull()
+      }
+    },
+  )
+
   it.runIf(isListed)(`resets the variables of hidden programs${skipSuffix(isListed ? null : 'skipped: needs the list')}`, async () => {
     const { transact } = await openShop('execute')
     expect(await transact('insert into `a[note` values (1)', 'select @who')).toBeNull()
@@ -191,7 +207,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     async (grants) => {
       const { participant } = await openShop(grants)
       const findings = (await participant.check()).filter(({ name }) => name === 'stored programs')
-      expect(findings.map(({ level }) => level)).toEqual(isListed || grants === undefined ? [] : ['warning'])
+      expect(findings.map(({ level }) => level)).toEqual(isListed || (grants === undefined && mysqld() !== null) ? [] : ['warning'])
     },
   )
 })

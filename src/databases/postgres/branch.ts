@@ -93,6 +93,16 @@ export interface BranchContext {
 const settingsAtOnce: PipelineStatement = { text: transactionSettingsQuery, values: [], cacheable: true, rows: true }
 const settingsOneByOne = transactionSettings.map(uncachedPart)
 
+/** A row lock assigns a transaction id too, so the locks on tables must tell. */
+const hasWrittenPart: PipelineStatement = {
+  text: `select case when pg_catalog.txid_current_if_assigned() is not null then exists (
+    select from pg_catalog.pg_locks join pg_catalog.pg_class on oid = relation
+    where pid = pg_catalog.pg_backend_pid() and mode = 'RowExclusiveLock' and relname !~ '^headrace_epoch') end as has_written`,
+  values: [],
+  cacheable: true,
+  rows: true,
+}
+
 const noop = (): void => {}
 
 export class PostgresBranch implements Branch {
@@ -244,6 +254,10 @@ export class PostgresBranch implements Branch {
 
   get wrote(): boolean {
     return this.#wrote
+  }
+
+  async detectWrites(): Promise<void> {
+    this.#wrote = (await this.query([hasWrittenPart]))[0]?.rows[0]?.['has_written'] === true
   }
 
   /** Sends home's own statements in one message, when home is in this database. They run before the app's statements. */

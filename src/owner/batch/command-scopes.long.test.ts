@@ -388,3 +388,24 @@ describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, { time
     expect(await signedIds()).toBe(`${expected},98,99`)
   })
 })
+
+const takeFunctions = {
+  postgres: "create function take() returns int language sql as 'update counter set n = n + 1 returning n'",
+  mariadb: 'create function take() returns int begin update counter set n = n + 1; return (select n from counter); end',
+}
+for (const [engine, open, missing] of [
+  ['postgres', postgres, noPostgres],
+  ['mariadb', mysql, noMariadb],
+] as const)
+  it.skipIf(missing !== null)(
+    `commits once what a view's function writes: ${engine}${skipSuffix(missing)}`,
+    { timeout: 60_000 },
+    async () => {
+      // A FLOAT makes Headrace read the view a second time on MySQL.
+      const schema = `create table counter (n int); insert into counter values (0); ${takeFunctions[engine]};
+      create table rate (share float); insert into rate values (0.5); create view ticket as select take() as n, share from rate`
+      const { submit, read } = await openShop(await migrated(open('shop', { url: await newDatabase(engine), schema })), { withFile: true })
+      const take = () => submit('run', ['select * from ticket'])
+      expect([await take(), await take(), await read('select n from counter')]).toEqual([1, 2, 2])
+    },
+  )

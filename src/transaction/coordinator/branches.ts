@@ -187,6 +187,13 @@ export class Branches {
     await this.#waitUntilIdle()
   }
 
+  /** Asks the branches that have only sent reads whether these have written. A failure is a vote to abort. */
+  detectWrites(): Promise<void> | null {
+    const isInDoubt = (branch: Branch): boolean => !branch.wrote && branch.detectWrites !== undefined
+    if (this.#vote !== null || !this.all().some(isInDoubt)) return null
+    return this.#onAllBranches(async (branch) => (isInDoubt(branch) ? branch.detectWrites?.() : undefined)).catch(() => undefined)
+  }
+
   /** Concurrently rolls back all branches except the branches named in `keep`. Never throws. */
   async abort(keep: ReadonlySet<string> = new Set()): Promise<void> {
     this.#isAborting = true

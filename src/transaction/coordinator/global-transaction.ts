@@ -175,6 +175,8 @@ export class OpenTransaction implements GlobalTransaction {
     this.#assertOpen()
     this.#state = 'committing'
     await this.#branches.close()
+    const detecting = this.#branches.detectWrites()
+    if (detecting !== null) await detecting
     const plan = this.explain()
     const { vote } = this.#branches
     if (vote !== null) return this.#fail(this.#cancelReasonOr(vote.error), plan, [{ participant: vote.participant, kind: 'statement' }])

@@ -2,6 +2,7 @@
  * Tells which names lead to a stored program, that is, a trigger, a function or a procedure. A statement is searched for
  * these names, so a column with the name of a view counts too. That only costs a statement.
  */
+import { errno } from '../../../connections/mysql/errors.ts'
 import { grantedSql, seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
@@ -33,6 +34,8 @@ export type ProgramFilter = (text: string, writes: boolean) => boolean
 
 export async function readProgramFilter(query: QueryFunction): Promise<ProgramFilter> {
   const rows = await query(namesQuery)
+  // MariaDB leaves out a table that is being altered, with this warning.
+  if ((await query('show warnings')).some((warning) => warning['Code'] === errno.tableSkipped)) return () => true
   const [inWrite, inRead] = [patternOf(rows), patternOf(rows.filter(({ kind }) => kind === 'any'))]
   return (text, writes) => (writes ? inWrite : inRead).test(text)
 }

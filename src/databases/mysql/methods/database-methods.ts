@@ -87,7 +87,10 @@ export class DatabaseMethods {
   async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
     const variables = variablesOf(connection)
     if (variables.needsReset(scope)) await variables.reset(connection, options)
-    if (call.method !== 'sql' && variables.mayAssign(call)) variables.assigner = scope
+    if (call.method !== 'sql' && variables.mayAssign(call)) {
+      variables.assigner = scope
+      this.#options.onWrite()
+    }
     try {
       const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)
       return await (call.method === 'sql' ? execution.sql(call, scope) : this.#run(call, execution))
@@ -205,17 +208,20 @@ class MethodExecution implements StatementSender {
     }
     const statement = statementOf(parts, values, this.#options.name, this.#options.quote, this.#connection.state.sqlMode)
     if (statement.changedTable !== null) await this.#options.catalog.getWritable(statement.changedTable, [], this.#connection, this.#run)
-    if (!statement.isPlainRead) this.#options.onWrite()
+    const variables = isCatalogQuery(parts) ? null : variablesOf(this.#connection)
+    const mayReadView = variables?.mayReadView(statement.words) === true
+    if (!statement.isPlainRead || mayReadView) this.#options.onWrite()
     const options = { ...this.#run, shape: statement.shape }
     const { earlierVariables } = this.#options
     if (earlierVariables !== undefined) refuseEarlierVariables(statement.words, earlierVariables, this.name)
-    if (!isCatalogQuery(parts)) await variablesOf(this.#connection).record(statement.words, scope, this.#connection, options)
+    await variables?.record(statement.words, scope, this.#connection, options)
     if (orm !== undefined) {
       await runForOrm(this.#connection, statement, orm, options)
       return []
     }
     const rows = rowsOf((await this.#connection.run(statement.text, { ...options, send: queryAllColumns }))[0])
-    if (hasLossyFloats(rows) && statement.isRepeatable()) await restoreFloatPrecision(rows, this.#connection, statement.text, options)
+    if (hasLossyFloats(rows) && statement.isRepeatable())
+      await restoreFloatPrecision(rows, this.#connection, statement.text, options, mayReadView)
     return rows
   }
 

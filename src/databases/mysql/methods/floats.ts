@@ -15,17 +15,25 @@ export const hasLossyFloats = (rows: Row[]): boolean => shortFloatsOf(rows).some
 
 /**
  * Runs the query again as a prepared statement, and copies the precise FLOAT values into `rows`. A value that has
- * changed between the two reads keeps its first, rounded value.
+ * changed between the two reads keeps its first, rounded value. If the query `mayWrite`, the second run is rolled back.
  */
-export async function restoreFloatPrecision(rows: Row[], connection: Connection, text: string, options: RunOptions): Promise<void> {
-  let rereadRows: Row[]
+export async function restoreFloatPrecision(
+  rows: Row[],
+  connection: Connection,
+  text: string,
+  options: RunOptions,
+  mayWrite: boolean,
+): Promise<void> {
+  const needsSavepoint = mayWrite && !connection.state.readOnly
+  if (needsSavepoint) await connection.run('savepoint headrace_reread', options)
+  let rereadRows: Row[] = []
   try {
     rereadRows = rowsOf((await connection.run(text, { ...options, send: execute }))[0])
   } catch (error) {
     // The server may not support prepared statements, or may be unable to prepare this statement.
-    if (HeadraceError.is(error) && error.code === 'sql-failed') return
-    throw error
+    if (!HeadraceError.is(error) || error.code !== 'sql-failed') throw error
   }
+  if (needsSavepoint) await connection.run('rollback to savepoint headrace_reread', options)
   if (rereadRows.length !== rows.length) return
   for (const name of shortFloatsOf(rows)) {
     for (const [index, row] of (rows as Record<string, SqlValue>[]).entries()) {
