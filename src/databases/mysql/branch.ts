@@ -35,6 +35,8 @@ import { idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
 import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHost } from './system-tables/id-marks.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
+import { rowsOf } from '../../connections/mysql/results.ts'
+import { namesInSql, viewsQuery } from './catalog/stored-programs.ts'
 import { WritePipeline } from './methods/write-pipeline.ts'
 import { DatabaseMethods, type DatabaseMethodsOptions, isInterrupted } from './methods/database-methods.ts'
 
@@ -68,7 +70,7 @@ const notCommittedErrnos = new Set<number>([
   errno.readOnlyTransaction,
 ])
 
-export interface BranchHost extends Omit<DatabaseMethodsOptions, 'onWrite'>, IdMarksHost {
+export interface BranchHost extends Omit<DatabaseMethodsOptions, 'onWrite' | 'onUse'>, IdMarksHost {
   /** Keeps the connection of a prepared branch, so that the branch can later be finished on the same connection. */
   attach(gid: string, connection: Connection): void
   /** Rolls back a branch that may or may not have been prepared. Never throws. */
@@ -88,6 +90,8 @@ export class MysqlBranch implements Branch {
   readonly #idMarks: IdMarks
   #state: 'open' | 'closing' | 'ending' | 'prepared' | 'ended' = 'open'
   #wrote = false
+  /** The names in the reads before the first write. */
+  readonly #readNames = new Set<string>()
   /** An object whose identity represents the current command. */
   #scope = {}
   /** Settles when all earlier calls have finished. The next call waits for this promise. */
@@ -117,6 +121,9 @@ export class MysqlBranch implements Branch {
       onWrite: () => {
         this.#wrote = true
       },
+      onUse: (words) => {
+        if (!this.#wrote) for (const name of namesInSql(words)) this.#readNames.add(name)
+      },
     })
     this.#idMarks = new IdMarks(host)
     this.database = databaseOf((call) => this.runCall(call))
@@ -145,6 +152,14 @@ export class MysqlBranch implements Branch {
 
   get wrote(): boolean {
     return this.#wrote
+  }
+
+  /** The server does not tell whether a transaction has written, so a read of any view counts. */
+  async detectWrites(): Promise<void> {
+    if (this.#readNames.size === 0) return
+    const text = viewsQuery([...this.#readNames].map(this.#host.quote))
+    const [views] = await this.#enqueue((options) => this.#connection.run(text, { ...options, shape: 'the views of a branch' }))
+    this.#wrote = rowsOf(views).length > 0
   }
 
   get client(): unknown {

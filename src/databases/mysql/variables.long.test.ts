@@ -6,7 +6,7 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
 import { mysqld, onlyOn } from '../../dev-servers/mysql.ts'
 import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
-import type { ReadDatabase } from '../contract.ts'
+import type { Database, ReadDatabase } from '../contract.ts'
 import { newGid } from '../test-support/engines.ts'
 import { mysql } from './database.ts'
 import { variablesIn } from './methods/user-variables.ts'
@@ -142,6 +142,25 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     await admin.query("create table counted (n int default (@n := 1)); create table texts (`a:=` text default '@n := 1')")
     await transact('insert into texts values ()')
     await expect(transact('insert into counted values ()')).rejects.toThrow('assigns a user variable')
+  })
+
+  it('counts a read of a view as a write, even if the view is new', async () => {
+    const { participant, transact } = await openShop()
+    await transact('select 1')
+    await admin.query(
+      `create view \`new é\` as select next_rank() as id; create database beside${count}; create view beside${count}.v as select 1`,
+    )
+    const writes = async (read: (database: Database) => Promise<unknown>): Promise<boolean> => {
+      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+      await read(branch.database)
+      await branch.detectWrites?.()
+      await branch.abort()
+      return branch.wrote
+    }
+    expect(await writes((shop) => shop.sql`select 1 as \`é\`, 'ranked😀' from plain`)).toBe(false)
+    expect(await writes((shop) => shop.sql`select * from plain, \`new é\``)).toBe(true)
+    expect(await writes((shop) => shop.selectIn('ranked', 'place', [1], { lock: false }))).toBe(true)
+    expect(await writes((shop) => value(shop, `select * from beside${count}.v`))).toBe(true)
   })
 
   it('sends no reset after calls that cannot run a program', async () => {

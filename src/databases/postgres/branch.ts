@@ -97,7 +97,7 @@ const settingsOneByOne = transactionSettings.map(uncachedPart)
 const hasWrittenPart: PipelineStatement = {
   text: `select case when pg_catalog.txid_current_if_assigned() is not null then exists (
     select from pg_catalog.pg_locks join pg_catalog.pg_class on oid = relation
-    where pid = pg_catalog.pg_backend_pid() and mode = 'RowExclusiveLock' and relname !~ '^headrace_epoch') end as has_written`,
+    where pid = pg_catalog.pg_backend_pid() and mode not in ('AccessShareLock', 'RowShareLock') and relname !~ '^headrace_epoch') end as has_written`,
   values: [],
   cacheable: true,
   rows: true,

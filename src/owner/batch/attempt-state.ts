@@ -9,7 +9,7 @@
 import { type AnyCommand, type Decision, reject, type Submitted } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
-import type { Database } from '../../databases/contract.ts'
+import type { Database, ReadDatabase } from '../../databases/contract.ts'
 import { unwrapOrmError, type Violation } from '../../databases/failure-contract.ts'
 import type { Batch, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
@@ -121,6 +121,8 @@ export interface Segment {
   readonly commands: readonly Command[]
   readonly submitted: readonly Submitted<unknown>[]
   readonly databases: Readonly<Record<string, Database>>
+  /** Like `Batch.committed`, for a name in `databases`. */
+  readonly committed: (name: string) => ReadDatabase | undefined
   readonly timeoutMs: number
 }
 
@@ -133,6 +135,7 @@ export function segmentOf(attempt: AttemptState, candidates: readonly Command[])
     commands,
     submitted: commands.map((command) => submittedOf(command, inputForHandler(attempt.inputs, command))),
     databases,
+    committed: (name) => attempt.batch.committed?.(options?.databases?.[name]?.name ?? name),
     timeoutMs: options?.timeoutMs ?? attempt.limits.handlerTimeoutMs,
   }
 }

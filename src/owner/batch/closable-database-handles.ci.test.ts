@@ -15,7 +15,8 @@ import { createClosableHandles } from './closable-database-handles.ts'
 
 const missing = serverMissing('postgres')
 const schema = `create table if not exists gift (n bigint not null);
-  create or replace function give() returns bigint language sql as 'insert into gift values (1) returning n'`
+  create or replace function give() returns bigint language sql as 'insert into gift values (1) returning n';
+  create or replace view given as select give()`
 
 describe('the database handle of a command that was rolled back', () => {
   it.skipIf(missing !== null)(`cannot write through a SELECT that would commit with the next command${skipSuffix(missing)}`, async () => {
@@ -29,7 +30,11 @@ describe('the database handle of a command that was rolled back', () => {
       key: () => 'one',
       databases: { shop },
       async run({ databases }) {
-        if (undone !== undefined) return accept([await undone.sql`select count(*) as n from gift`, await codeOf(undone.sql`select give()`)])
+        if (undone !== undefined) {
+          await Promise.allSettled([undone.sql`select * from given`])
+          const counted = await undone.sql`select count(*) as n from gift`
+          return accept([counted, await undone.selectIn('gift', 'n', [1], { lock: true }), await codeOf(undone.sql`select give()`)])
+        }
         undone = databases.shop
         return reject('no')
       },
@@ -41,12 +46,15 @@ describe('the database handle of a command that was rolled back', () => {
     })
     const app = await startForTest(defineApp({ name: 'shop', commands: [step], queries: [gifts], dataDir: temporaryFolder() }))
     const [, second] = await Promise.all([app.submit(step, {}), app.submit(step, {})])
-    expect(second).toMatchObject({ status: 'committed', result: [[{ n: 0 }], 'transaction-closed'] })
+    expect(second).toMatchObject({ status: 'committed', result: [[{ n: 0 }], [], 'transaction-closed'] })
     expect(await app.query(gifts, {})).toEqual([])
   })
 
   it('suspends a loop of reads that would block the rollback, without raising an error that could go unhandled', async () => {
-    const handles = createClosableHandles({ shop: { sql: async () => [] } as unknown as Database })
+    const handles = createClosableHandles({
+      databases: { shop: { sql: async () => [] } as unknown as Database },
+      committed: () => undefined,
+    })
     handles.close()
     const poll = async (): Promise<void> => {
       for (let reads = 0; reads < 1_000; reads++) await (handles.databases['shop'] as Database).sql`select 1`
@@ -64,7 +72,7 @@ describe('the database handle of a command that was rolled back', () => {
     'select * into other from gift',
     'select * from gift for update',
   ])('refuses %j', async (text) => {
-    const handles = createClosableHandles({ shop: {} as Database })
+    const handles = createClosableHandles({ databases: { shop: {} as Database }, committed: () => undefined })
     handles.close()
     expect(await codeOf((handles.databases['shop'] as Database).sql(Object.assign([text], { raw: [text] })))).toBe('transaction-closed')
   })

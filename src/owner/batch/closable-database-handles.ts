@@ -7,12 +7,14 @@
  * rollback, and the next command gets new handles.
  *
  * A closed handle still allows plain reads. It is possible that nothing awaits such a read, so rejecting it could
- * terminate the process. However, the rollback waits for calls that are in flight, so a loop of reads must be stopped.
- * After a limited number of late reads, further reads therefore never resolve.
+ * terminate the process. On a database server they run outside the batch, because a view's function may write. The
+ * rollback waits for calls that are in flight, so a loop of reads must be stopped. After a limited number of late reads,
+ * further reads therefore never resolve.
  */
 import type { Database } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
+import type { Segment } from './attempt-state.ts'
 
 export interface ClosableHandles {
   readonly databases: Readonly<Record<string, Database>>
@@ -22,17 +24,21 @@ export interface ClosableHandles {
 
 const lateReadsMax = 32
 
-export function createClosableHandles(databases: Readonly<Record<string, Database>>): ClosableHandles {
+export function createClosableHandles({ databases, committed }: Pick<Segment, 'databases' | 'committed'>): ClosableHandles {
   let isOpen = true
   let lateReads = 0
   const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
-  const handleOf = (database: Database): Database => ({
+  const handleOf = (name: string, database: Database): Database => ({
     sql(text, ...values) {
       if (isOpen) return database.sql(text, ...values)
-      return isPlainRead(text) ? lateRead(() => database.sql(text, ...values)) : rejectAsClosed()
+      return isPlainRead(text) ? lateRead(() => (committed(name) ?? database).sql(text, ...values)) : rejectAsClosed()
     },
     run: (...args) => (isOpen ? database.run(...args) : rejectAsClosed()),
-    selectIn: (...args) => (isOpen ? database.selectIn(...args) : lateRead(() => database.selectIn(...args))),
+    selectIn(...args) {
+      if (isOpen) return database.selectIn(...args)
+      const [table, column, values, options] = args
+      return lateRead(() => (committed(name) ?? database).selectIn(table, column, values, { ...options, lock: false }))
+    },
     insertMany: (...args) => (isOpen ? database.insertMany(...args) : rejectAsClosed()),
     updateMany: (...args) => (isOpen ? database.updateMany(...args) : rejectAsClosed()),
     addMany: (...args) => (isOpen ? database.addMany(...args) : rejectAsClosed()),
@@ -40,7 +46,7 @@ export function createClosableHandles(databases: Readonly<Record<string, Databas
     deleteIn: (...args) => (isOpen ? database.deleteIn(...args) : rejectAsClosed()),
   })
   const handles: Record<string, Database> = {}
-  for (const [name, database] of Object.entries(databases)) handles[name] = handleOf(database)
+  for (const [name, database] of Object.entries(databases)) handles[name] = handleOf(name, database)
   return {
     databases: handles,
     close() {

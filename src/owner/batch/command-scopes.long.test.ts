@@ -389,6 +389,22 @@ describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, { time
   })
 })
 
+it.skipIf(noPostgres !== null)(
+  `treats a view's other writes like a command's own${skipSuffix(noPostgres)}`,
+  { timeout: 60_000 },
+  async () => {
+    const schema = `create table parent (id int primary key); create table log as select 1 as n;
+    create table child (id int references parent deferrable initially deferred);
+    create function drain() returns void language sql as 'truncate log'; create view drained as select 1 from drain();
+    create function adopt() returns int language sql as 'insert into child values (1) returning id'; create view adopted as select adopt()`
+    const shop = await migrated(postgres('shop', { url: await newDatabase('postgres'), schema }))
+    const { batch, read } = await openShop(shop, { withFile: true })
+    await batch('run', ['select * from drained'])
+    expect(await read('select count(*) from log')).toBe(0)
+    expect(await batch('run', ['select * from adopted'], ['insert into parent values (1)'])).toEqual(['no-parent', null])
+  },
+)
+
 const takeFunctions = {
   postgres: "create function take() returns int language sql as 'update counter set n = n + 1 returning n'",
   mariadb: 'create function take() returns int begin update counter set n = n + 1; return (select n from counter); end',

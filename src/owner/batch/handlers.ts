@@ -195,7 +195,7 @@ async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: L
   const { batch } = attempt
   const { commands } = segment
   await batch.savepoint()
-  const handles = createClosableHandles(segment.databases)
+  const handles = createClosableHandles(segment)
   try {
     await decideSegment(attempt, { ...segment, databases: handles.databases }, handlers)
     if (batch.failure !== null) throw new HandlerFailed(batch.failure)

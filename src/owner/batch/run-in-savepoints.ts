@@ -46,7 +46,7 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
     attempt.heartbeats.alive(timeoutMs)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, [command])
     await batch.savepoint()
-    handles ??= createClosableHandles(segment.databases)
+    handles ??= createClosableHandles(segment)
     const { databases } = handles
     try {
       const submission = submitted[index] as Submitted<unknown>

@@ -40,6 +40,16 @@ export async function readProgramFilter(query: QueryFunction): Promise<ProgramFi
   return (text, writes) => (writes ? inWrite : inRead).test(text)
 }
 
+/** Returns the words of a statement that may be names. A name has at most 64 characters, and none beyond U+FFFF. */
+export const namesInSql = (words: string): string[] =>
+  Array.from(words.matchAll(/`((?:[^`]|``)+)`|[\w$\u0080-\uffff]+/g), ([word, name]) => name?.replaceAll('``', '`') ?? word).filter(
+    (name) => /^[^\ud800-\udfff]{1,64}$/.test(name),
+  )
+
+/** Returns a query that finds a row if one of these string literals names a view, perhaps in a schema that another one names. */
+export const viewsQuery = (names: readonly string[]): string =>
+  `select 1 from information_schema.views where table_schema in (database(), ${names.join()}) and table_name in (${names.join()}) limit 1`
+
 /** Returns the bodies of the stored programs that may use a user variable, as far as the account can see them. */
 export const readProgramBodies = async (query: QueryFunction): Promise<string[]> =>
   (await query(definitionsQuery)).map(({ body }) => String(body))

@@ -46,6 +46,8 @@ export interface DatabaseMethodsOptions extends MetadataCheckOptions {
   readonly mariadb: boolean
   /** Called before sending a statement that may write. */
   onWrite(): void
+  /** Called with SQL that names the tables and views of a call. */
+  onUse?(words: string): void
   /** In a query, the user variables that its earlier reads have assigned. */
   readonly earlierVariables?: Set<string> | undefined
 }
@@ -87,9 +89,9 @@ export class DatabaseMethods {
   async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
     const variables = variablesOf(connection)
     if (variables.needsReset(scope)) await variables.reset(connection, options)
-    if (call.method !== 'sql' && variables.mayAssign(call)) {
-      variables.assigner = scope
-      this.#options.onWrite()
+    if (call.method !== 'sql') {
+      if (variables.mayAssign(call)) variables.assigner = scope
+      this.#options.onUse?.(quoted(call.table).replace('.', '`.`'))
     }
     try {
       const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)
@@ -208,20 +210,20 @@ class MethodExecution implements StatementSender {
     }
     const statement = statementOf(parts, values, this.#options.name, this.#options.quote, this.#connection.state.sqlMode)
     if (statement.changedTable !== null) await this.#options.catalog.getWritable(statement.changedTable, [], this.#connection, this.#run)
-    const variables = isCatalogQuery(parts) ? null : variablesOf(this.#connection)
-    const mayReadView = variables?.mayReadView(statement.words) === true
-    if (!statement.isPlainRead || mayReadView) this.#options.onWrite()
+    if (!statement.isPlainRead) this.#options.onWrite()
     const options = { ...this.#run, shape: statement.shape }
     const { earlierVariables } = this.#options
     if (earlierVariables !== undefined) refuseEarlierVariables(statement.words, earlierVariables, this.name)
-    await variables?.record(statement.words, scope, this.#connection, options)
+    if (!isCatalogQuery(parts)) {
+      this.#options.onUse?.(statement.words)
+      await variablesOf(this.#connection).record(statement.words, scope, this.#connection, options)
+    }
     if (orm !== undefined) {
       await runForOrm(this.#connection, statement, orm, options)
       return []
     }
     const rows = rowsOf((await this.#connection.run(statement.text, { ...options, send: queryAllColumns }))[0])
-    if (hasLossyFloats(rows) && statement.isRepeatable())
-      await restoreFloatPrecision(rows, this.#connection, statement.text, options, mayReadView)
+    if (hasLossyFloats(rows) && statement.isRepeatable()) await restoreFloatPrecision(rows, this.#connection, statement.text, options)
     return rows
   }
 

@@ -15,16 +15,10 @@ export const hasLossyFloats = (rows: Row[]): boolean => shortFloatsOf(rows).some
 
 /**
  * Runs the query again as a prepared statement, and copies the precise FLOAT values into `rows`. A value that has
- * changed between the two reads keeps its first, rounded value. If the query `mayWrite`, the second run is rolled back.
+ * changed between the two reads keeps its first, rounded value. The second run is rolled back, because a view's function may write.
  */
-export async function restoreFloatPrecision(
-  rows: Row[],
-  connection: Connection,
-  text: string,
-  options: RunOptions,
-  mayWrite: boolean,
-): Promise<void> {
-  const needsSavepoint = mayWrite && !connection.state.readOnly
+export async function restoreFloatPrecision(rows: Row[], connection: Connection, text: string, options: RunOptions): Promise<void> {
+  const needsSavepoint = !connection.state.readOnly
   if (needsSavepoint) await connection.run('savepoint headrace_reread', options)
   let rereadRows: Row[] = []
   try {

@@ -66,11 +66,6 @@ export class SessionVariables {
     return this.#programs.mayRun(table, method !== 'selectIn' && method !== 'selectKeys')
   }
 
-  /** True if even a read with these words may run a function, which may write. */
-  mayReadView(words: string): boolean {
-    return this.#programs.mayRun(words, false)
-  }
-
   /** Call this with the `words` of an app's statement, before it is sent. */
   async record(words: string, scope: object, connection: Connection, options: RunOptions): Promise<void> {
     const { list, mayRun, isMariadb } = this.#programs

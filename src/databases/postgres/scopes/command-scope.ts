@@ -235,7 +235,8 @@ export class CommandScope {
   #endingParts(): readonly PipelineStatement[] {
     const { hasDeferred, hasImmediate } = this.#useFacts()
     const restore = this.#restoreParts()
-    if (this.#writes.length === 0) return restore
+    // Even a plain read may write, through a view.
+    if (this.#writes.length === 0 && !this.#hasCalls) return restore
     if (hasDeferred) return [checkAll, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])]
     // Whatever may have changed a setting may also have run SET CONSTRAINTS.
     return hasImmediate && restore.length > 0 ? [checkAll, ...restore] : restore
