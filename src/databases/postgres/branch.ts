@@ -93,11 +93,16 @@ export interface BranchContext {
 const settingsAtOnce: PipelineStatement = { text: transactionSettingsQuery, values: [], cacheable: true, rows: true }
 const settingsOneByOne = transactionSettings.map(uncachedPart)
 
-/** A row lock assigns a transaction id too, so the locks on tables must tell. */
+/**
+ * Tells from the transaction's locks whether it may have written. A row lock assigns a transaction id too, so that id cannot
+ * tell. Some effects leave no lock, so a view that calls a volatile function counts. A dropped table has no name.
+ */
 const hasWrittenPart: PipelineStatement = {
-  text: `select case when pg_catalog.txid_current_if_assigned() is not null then exists (
-    select from pg_catalog.pg_locks join pg_catalog.pg_class on oid = relation
-    where pid = pg_catalog.pg_backend_pid() and mode not in ('AccessShareLock', 'RowShareLock') and relname !~ '^headrace_epoch') end as has_written`,
+  text: String.raw`select exists (select from pg_locks left join pg_class c on c.oid = relation
+    where pid = pg_backend_pid() and locktype = 'relation' and case
+      when mode not in ('AccessShareLock', 'RowShareLock') then coalesce(relname, '') !~ '^headrace_epoch'
+      when relkind = 'v' and c.oid >= 16384 then exists (select from pg_rewrite, regexp_matches(ev_action::text, ':(?:op)?funcid (\d+)', 'g') as id
+        where ev_class = c.oid and (select provolatile from pg_proc p where p.oid = id[1]::oid) = 'v') end) as has_written`,
   values: [],
   cacheable: true,
   rows: true,

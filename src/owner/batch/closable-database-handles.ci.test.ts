@@ -31,6 +31,7 @@ describe('the database handle of a command that was rolled back', () => {
       databases: { shop },
       async run({ databases }) {
         if (undone !== undefined) {
+          void undone.sql`select * from given`
           await Promise.allSettled([undone.sql`select * from given`])
           const counted = await undone.sql`select count(*) as n from gift`
           return accept([counted, await undone.selectIn('gift', 'n', [1], { lock: true }), await codeOf(undone.sql`select give()`)])

@@ -12,6 +12,7 @@
  * further reads therefore never resolve.
  */
 import type { Database } from '../../databases/contract.ts'
+import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Segment } from './attempt-state.ts'
@@ -27,7 +28,7 @@ const lateReadsMax = 32
 export function createClosableHandles({ databases, committed }: Pick<Segment, 'databases' | 'committed'>): ClosableHandles {
   let isOpen = true
   let lateReads = 0
-  const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? read() : new Promise(() => {}))
+  const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? allowUnawaited(read()) : new Promise(() => {}))
   const handleOf = (name: string, database: Database): Database => ({
     sql(text, ...values) {
       if (isOpen) return database.sql(text, ...values)
@@ -55,14 +56,12 @@ export function createClosableHandles({ databases, committed }: Pick<Segment, 'd
   }
 }
 
-function rejectAsClosed(): Promise<never> {
-  const refused = Promise.reject(
-    new HeadraceError(
-      'transaction-closed',
-      'A command that used this database handle was rolled back. Await every database call before the handler returns.',
+const rejectAsClosed = (): Promise<never> =>
+  allowUnawaited(
+    Promise.reject(
+      new HeadraceError(
+        'transaction-closed',
+        'A command that used this database handle was rolled back. Await every database call before the handler returns.',
+      ),
     ),
   )
-  // A handler may leave a call unawaited. The rejection of that call must not terminate the process.
-  refused.catch(() => undefined)
-  return refused
-}

@@ -149,6 +149,17 @@ describe.skipIf(noPostgres !== null).each([false, true])(`on PostgreSQL, home is
     expect(await batch(form, [entry(1, -50)], [entry(2, 80)], [entry(3, -90), entry(4, 10)])).toEqual(['no-funds', null, null])
   })
 
+  it('refuses such an overdraft if `save` makes it through a trigger, and keeps other writes batched', async () => {
+    const schema = `${ledger}; create table request (id int primary key, cents int);
+      create table other (id int primary key, next int references other deferrable initially deferred);
+      create function book() returns trigger language plpgsql as $$ begin insert into entry values (new.id, new.cents); return new; end $$;
+      create trigger book after insert on request for each row execute function book()`
+    const { batch } = await openShop(await open(schema), { withFile })
+    // Only one `save` for both commands satisfies the foreign key.
+    expect(await batch('save', [['other', { id: 1, next: 2 }]], [['other', { id: 2 }]])).toEqual([null, null])
+    expect(await batch('save', [['request', { id: 1, cents: -50 }]], [['request', { id: 2, cents: 80 }]])).toEqual(['no-funds', null])
+  })
+
   it("runs a deferred trigger under its command's settings, and keeps an immediate constraint immediate", async () => {
     const { batch } = await openShop(await open(ledger), { withFile })
     const credit = 'set local app.credit = 100'
@@ -396,11 +407,13 @@ it.skipIf(noPostgres !== null)(
     const schema = `create table parent (id int primary key); create table log as select 1 as n;
     create table child (id int references parent deferrable initially deferred);
     create function drain() returns void language sql as 'truncate log'; create view drained as select 1 from drain();
+    select lo_create(7); create view unlinked as select lo_unlink(7);
     create function adopt() returns int language sql as 'insert into child values (1) returning id'; create view adopted as select adopt()`
     const shop = await migrated(postgres('shop', { url: await newDatabase('postgres'), schema }))
     const { batch, read } = await openShop(shop, { withFile: true })
     await batch('run', ['select * from drained'])
-    expect(await read('select count(*) from log')).toBe(0)
+    await batch('run', ['select * from unlinked'])
+    expect([await read('select count(*) from log'), await read('select count(*) from pg_largeobject_metadata')]).toEqual([0, 0])
     expect(await batch('run', ['select * from adopted'], ['insert into parent values (1)'])).toEqual(['no-parent', null])
   },
 )

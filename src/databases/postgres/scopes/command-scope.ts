@@ -16,7 +16,7 @@ import { cachedPart } from '../system-tables/statements.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
 import { isLockStatement, isSettingStatement, mayChangeSettings } from './setting-statements.ts'
-import { guardSql, type TriggerFacts, type TriggerSummary } from './trigger-summary.ts'
+import { checkedWritesSql, guardSql, type TriggerFacts, type TriggerSummary } from './trigger-summary.ts'
 
 /** A statement whose result the sender must pass to `onResult`. */
 export interface ObservedStatement extends PipelineStatement {
@@ -80,6 +80,8 @@ export class CommandScope {
   /** True if no check of the declared tables' versions has followed the last call. That check also covers the triggers. */
   #hasUnverifiedCall = false
   #hasUsedCheckedTables = false
+  /** The results of `checkedWritesSql` in this scope, and the facts that decided whether to send it. Null before the first such call. */
+  #checkedWrites: { readonly facts: TriggerFacts; readonly results: Set<unknown> } | null = null
   readonly #usedFacts = new Set<TriggerFacts>()
   /** The checks of the declared tables' versions that the transaction has sent. */
   readonly #versionChecks = new Set<string>()
@@ -108,7 +110,10 @@ export class CommandScope {
   get wroteCheckedTable(): boolean {
     this.#hasUsedCheckedTables = true
     const { checkedTables } = this.#useFacts()
+    if (this.#checkedWrites !== null) this.#usedFacts.add(this.#checkedWrites.facts)
     if (checkedTables.length === 0) return false
+    if ((this.#checkedWrites?.results.size ?? 0) > 1) return true
+    // A call that was not awaited has no result yet.
     return checkedTables.some(mentionedIn(this.#writes.map((call) => (call.method === 'sql' ? call.parts.join(' ') : call.table))))
   }
 
@@ -137,7 +142,8 @@ export class CommandScope {
     this.#hasCalls = this.#hasUnverifiedCall = true
     if (!this.#hasAskedForTriggers && triggers.isDue) before.push(triggers.query)
     this.#hasAskedForTriggers = true
-    if (!changesSettings) return { before, after: none }
+    const after = call.method === 'sql' || (writes && call.isBuffered !== true) ? this.#countCheckedWrites(before) : none
+    if (!changesSettings) return { before, after }
     this.#changesSettings = true
     const unreported = isSettingStatement(call.parts) ? 1 : 0
     this.#unreported += unreported
@@ -151,7 +157,22 @@ export class CommandScope {
       path.schemas = this.resolution.schemas
       this.#unreported -= unreported
     }
-    return { before, after: [{ ...nameResolutionQuery, onResult }] }
+    return { before, after: [...after, { ...nameResolutionQuery, onResult }] }
+  }
+
+  /** Returns the statements to send after a call. The call's text does not show what a trigger, a function or a view writes. */
+  #countCheckedWrites(before: ObservedStatement[]): readonly ObservedStatement[] {
+    const isFirst = this.#checkedWrites === null
+    this.#checkedWrites ??= { facts: this.#context.triggers.facts, results: new Set() }
+    const { facts, results } = this.#checkedWrites
+    if (facts.checkedTables.length === 0) return none
+    const count: ObservedStatement = {
+      ...checkPart(checkedWritesSql),
+      isAuxiliary: true,
+      onResult: ({ rows }) => results.add(rows[0]?.['written']),
+    }
+    if (isFirst) before.push(count)
+    return [count]
   }
 
   #recordPath(call: TableCall, before: ObservedStatement[]): void {
@@ -190,6 +211,7 @@ export class CommandScope {
 
   #clear(): void {
     this.#writes = []
+    this.#checkedWrites = null
     this.#hasCalls = false
     this.#hasUnverifiedCall = false
     this.#path = usualPath

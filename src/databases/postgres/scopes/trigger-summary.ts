@@ -55,8 +55,13 @@ const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
   ${rowVersions('pg_trigger', 'tgqual is not null')}, ${rowVersions('pg_constraint', "contype = 'c'")}, ${rowVersions('pg_type', "oid >= 16384 and typtype = 'd'")})`
 
 const isImmediate = 'tgdeferrable and not tginitdeferred'
-const checkedTablesSql = `(select coalesce(jsonb_agg(distinct lower(relname)), '[]') from pg_class
-  where oid = any(array(select tgrelid from pg_trigger where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0))))`
+const checkedTableIds = 'select distinct tgrelid from pg_trigger where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0)'
+const checkedTablesSql = `(select coalesce(jsonb_agg(distinct lower(relname)), '[]') from pg_class where oid = any(array(${checkedTableIds})))`
+
+/** Returns `written`, which changes whenever the transaction writes one of the `checkedTables`, or always if the server does not count. */
+export const checkedWritesSql = `select (case when not current_setting('track_counts')::boolean then random() else
+  sum(pg_stat_get_xact_tuples_inserted(tgrelid) + pg_stat_get_xact_tuples_updated(tgrelid) + pg_stat_get_xact_tuples_deleted(tgrelid))
+  end)::text as written from (${checkedTableIds}) as checked`
 
 const factsSql = `select coalesce(bool_or(tginitdeferred), false) as has_deferred, coalesce(bool_or(${isImmediate}), false) as has_immediate,
   ${changesSettingsSql} as changes_settings, ${settingsVersionSql} as settings_version, ${checkedTablesSql}::text as checked_tables
