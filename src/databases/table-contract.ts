@@ -131,8 +131,8 @@ export interface TableSchema {
   readonly deferred?: 'keys' | 'triggers' | null
   /** True if a trigger or an expression of the table may change a setting. Even with `triggersSet`, its writes then keep their place. */
   readonly changesSettings?: boolean
-  /** True if a policy may change a setting. Commands then cannot share their reads. */
-  readonly readChangesSettings?: boolean
+  /** True if a policy may write or change a setting. Commands then cannot share their reads. */
+  readonly readHasEffects?: boolean
   /** False if the account may not lock the table's rows. */
   readonly isLockable?: boolean
   /** Set if an upsert that changes no column locks its row only with the option `locksRows`. False if that option may fail. */

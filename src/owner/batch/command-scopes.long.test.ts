@@ -160,6 +160,25 @@ describe.skipIf(noPostgres !== null).each([false, true])(`on PostgreSQL, home is
     expect(await batch('save', [['request', { id: 1, cents: -50 }]], [['request', { id: 2, cents: 80 }]])).toEqual(['no-funds', null])
   })
 
+  it('refuses such an overdraft if `save` makes it by reading a view', async () => {
+    const shop =
+      await open(`${ledger}; create function book(int) returns int language sql as 'insert into entry values ($1, $1) returning id';
+      create view booked as select cents, book(cents) from (values (-50), (80)) as amounts (cents)`)
+    const book = command('book', {
+      input: z.number(),
+      key: () => 'all',
+      constraints: { covered: 'no-funds' },
+      databases: { shop },
+      load: async () => null,
+      decide: () => accept(),
+      async save(_state, accepted, { shop }) {
+        for (const { input } of accepted) await shop.selectIn('booked', 'cents', [input], { lock: false })
+      },
+    })
+    const app = await startForTest(defineApp({ name: 'shop', commands: [book], dataDir: temporaryFolder() }))
+    expect(await Promise.all([app.submit(book, -50), app.submit(book, 80)])).toMatchObject([{ code: 'no-funds' }, { status: 'committed' }])
+  })
+
   it("runs a deferred trigger under its command's settings, and keeps an immediate constraint immediate", async () => {
     const { batch } = await openShop(await open(ledger), { withFile })
     const credit = 'set local app.credit = 100'

@@ -74,7 +74,7 @@ export class BoundTables {
   readonly hasGuardedTimes: boolean
   /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
-  /** Set if the commands cannot be batched, because one of the tables has a policy that may change a setting. */
+  /** Set if the commands cannot be batched, because one of the tables has a policy that may write or change a setting. */
   readonly readFallback: Fallback | null
   readonly #tables: readonly BoundTable[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
@@ -86,9 +86,9 @@ export class BoundTables {
     this.triggerMayTakeId =
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)
-    const name = tables.find(({ schema }) => schema.readChangesSettings === true)?.schema.name
+    const name = tables.find(({ schema }) => schema.readHasEffects === true)?.schema.name
     this.readFallback =
-      name === undefined ? null : { reason: 'side-effects', table: name, detail: 'has a policy that may change a setting' }
+      name === undefined ? null : { reason: 'side-effects', table: name, detail: 'has a policy that may write or change a setting' }
     this.#tables = tables
     this.#bindings = bindings
   }

@@ -9,7 +9,7 @@ import type { Database, InternalSelectOptions } from '../../databases/contract.t
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
+import { accept, command, defineApp, reject, table } from '../../index.ts'
 
 type Row = { id: string; n: number; tag: string }
 
@@ -584,6 +584,22 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
         ({ note }) => note.insert({ id: 1 }),
       )
       expect(await runExternal('select who from note')).toEqual([{ who: '' }])
+    },
+  )
+
+  it.each(["as 'insert into seen values ($1); select true'", 'begin atomic insert into seen values ($1); select true; end'])(
+    'undoes what a policy writes during the read of a rejected command: %s',
+    async (body) => {
+      const schema = `create table doc (id integer primary key); insert into doc values (1), (2); create table seen (id integer);
+        create function see(integer) returns boolean language sql ${body}`
+      const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
+      await runExternal('alter table doc enable row level security, force row level security; create policy logged on doc using (see(id))')
+      const shop = await startSteps({ doc: table<{ id: number }>(handle, 'doc').key('id') })
+      await shop.batch(
+        async ({ doc }) => (await doc.get(1)) && reject('no'),
+        async ({ doc }) => void (await doc.get(2)),
+      )
+      expect(await runExternal('select distinct id from seen')).toEqual([{ id: 2 }])
     },
   )
 

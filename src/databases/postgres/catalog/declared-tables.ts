@@ -10,7 +10,7 @@ import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
-import { changesSettingsSql, readChangesSettingsSql } from '../scopes/trigger-summary.ts'
+import { changesSettingsSql, readHasEffectsSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
@@ -124,7 +124,7 @@ const describeQuery = (
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'changesSettings', ${writeChangesSettings},
-  'readChangesSettings', case when row_security_active(t.oid) then ${readChangesSettingsSql} end,
+  'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
   'rewritesWrites', relhasrules and relkind <> 'v',
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
@@ -147,7 +147,7 @@ interface TableDescription {
   readonly hasInheritors: boolean
   readonly isUtf8: boolean
   readonly changesSettings?: boolean
-  readonly readChangesSettings?: boolean | null
+  readonly readHasEffects?: boolean | null
   readonly rewritesWrites: boolean
   readonly hasRowSecurity: boolean
   readonly hidesRows: boolean
@@ -200,7 +200,7 @@ export const tableCatalog: TableCatalog = {
       version: sideEffects !== null || cascades ? version + table.triggersVersion : version,
       descendants,
       changesSettings: table.changesSettings === true,
-      readChangesSettings: table.readChangesSettings === true,
+      readHasEffects: table.readHasEffects === true,
       rewritesWrites: table.rewritesWrites,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,

@@ -56,6 +56,11 @@ const keepsSettings = (call: MethodCall): boolean =>
   (call.method === 'insertMany' || (call.method === 'upsertMany' && call.options.schema?.cascades === null)) &&
   call.options.schema?.changesSettings === false
 
+const isFromTables = (call: MethodCall): boolean =>
+  call.method === 'selectIn' || call.method === 'selectKeys'
+    ? call.options.rowKey !== undefined
+    : call.method !== 'sql' && call.isBuffered === true
+
 const none: readonly PipelineStatement[] = []
 const usualPath = { schemas: '' }
 
@@ -142,7 +147,7 @@ export class CommandScope {
     this.#hasCalls = this.#hasUnverifiedCall = true
     if (!this.#hasAskedForTriggers && triggers.isDue) before.push(triggers.query)
     this.#hasAskedForTriggers = true
-    const after = call.method === 'sql' || (writes && call.isBuffered !== true) ? this.#countCheckedWrites(before) : none
+    const after = isFromTables(call) ? none : this.#countCheckedWrites(before)
     if (!changesSettings) return { before, after }
     this.#changesSettings = true
     const unreported = isSettingStatement(call.parts) ? 1 : 0

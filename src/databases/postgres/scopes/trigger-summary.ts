@@ -18,20 +18,24 @@ const maxAgeMs = 5_000
 /** A standard SQL body has no `prosrc`, and printing it would lock its tables. */
 const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} else to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} end`
 
+/** Only a volatile function can write. In a standard SQL body, the command types 2 to 5 are the writes. */
+const isWriter = String.raw`provolatile = 'v' and case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':commandType [2-5] '
+  else prosrc ~* '\m(insert|delete|merge|truncate|execute)\M|\mupdate\M.*\mset\M' end`
+
 /**
  * The planner expects an array to have ten elements. With an estimate from the table, it would compile these queries
  * (`jit`), which takes seconds.
  */
 const isOwnFunction = 'p.oid = any(array(select oid from pg_proc where oid >= 16384))'
 
-/** Defines `setter`: the user's functions that change a setting, themselves or through other functions. */
-const withSetters = String.raw`with recursive own as (
-  select oid, proname, prosrc, ${isSetter} as is_setter,
+/** Defines `reaching`: the user's functions that meet the condition, and those that call them, even through other functions. */
+const withReaching = (condition: string): string => String.raw`with recursive own as (
+  select oid, proname, prosrc, ${condition} as is_match,
     case when prosrc = '' then array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) end as callees
   from pg_proc p where ${isOwnFunction}
-), setter (oid, proname) as (
-  select oid, proname from own where is_setter
-  union select p.oid, p.proname from own p join setter s on case when prosrc = '' then s.oid = any(callees)
+), reaching (oid, proname) as (
+  select oid, proname from own where is_match
+  union select p.oid, p.proname from own p join reaching s on case when prosrc = '' then s.oid = any(callees)
     when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
 
 const calledBy = (catalogs: string): string =>
@@ -41,12 +45,13 @@ const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
 const hasSettingView = `exists (select from pg_rewrite
   where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text like ${setConfigPattern})`
 
-export const changesSettingsSql = `(exists (${withSetters} select from setter
+export const changesSettingsSql = `(exists (${withReaching(isSetter)} select from reaching
     where ${hasOwnTriggers} or oid = any(${calledBy('pg_attrdef,pg_constraint,pg_policy,pg_type,pg_rewrite')}))
   or exists (${settingExpressionsSql}) or ${hasSettingView})`
 
-/** True if a policy or a view changes a setting. A policy may reach any of them, through a subquery or a function. */
-export const readChangesSettingsSql = `(exists (${withSetters} select from setter where oid = any(${calledBy('pg_policy,pg_rewrite')}))
+/** True if a policy or a view writes, or changes a setting. A policy may reach any of them, through a subquery or a function. */
+export const readHasEffectsSql = `(exists (${withReaching(`(${isSetter} or ${isWriter})`)} select from reaching
+    where oid = any(${calledBy('pg_policy,pg_rewrite')}))
   or exists (select from pg_policy where concat(polqual, polwithcheck) like ${setConfigPattern}) or ${hasSettingView})`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
