@@ -100,7 +100,7 @@ const settingsOneByOne = transactionSettings.map(uncachedPart)
 const hasWrittenPart: PipelineStatement = {
   text: String.raw`select exists (select from pg_locks left join pg_class c on c.oid = relation
     where pid = pg_backend_pid() and locktype = 'relation' and case
-      when mode not in ('AccessShareLock', 'RowShareLock') then coalesce(relname, '') !~ '^headrace_epoch'
+      when mode not in ('AccessShareLock', 'RowShareLock', 'SIReadLock') then coalesce(relname, '') !~ '^headrace_epoch'
       when relkind = 'v' and c.oid >= 16384 then exists (select from pg_rewrite, regexp_matches(ev_action::text, ':(?:op)?funcid (\d+)', 'g') as id
         where ev_class = c.oid and (select provolatile from pg_proc p where p.oid = id[1]::oid) = 'v') end) as has_written`,
   values: [],

@@ -6,7 +6,8 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import type { ParticipantHandle } from '../../databases/participant-contract.ts'
+import type { Branch, ParticipantHandle } from '../../databases/participant-contract.ts'
+import { newGid } from '../../databases/test-support/engines.ts'
 import { serverMissing, startPgbouncer } from '../../dev-servers/test-support/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -436,6 +437,25 @@ it.skipIf(noPostgres !== null)(
     expect(await batch('run', ['select * from adopted'], ['insert into parent values (1)'])).toEqual(['no-parent', null])
   },
 )
+
+it.skipIf(noPostgres !== null)(`resets a view's setting from before a savepoint that is rolled back${skipSuffix(noPostgres)}`, async () => {
+  const schema = "create view login as select set_config('app.tenant', 'ann', false)"
+  const participant = await (await migrated(postgres('shop', { url: await newDatabase('postgres'), schema, poolMax: 1 }))).connect()
+  afterTest(() => participant.close())
+  const transact = async (...steps: ((branch: Branch) => Promise<unknown>)[]): Promise<unknown> => {
+    const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    let result: unknown
+    for (const step of steps) result = await step(branch)
+    await branch.commit()
+    return result
+  }
+  await transact(
+    (branch) => branch.database.sql`table login`,
+    (branch) => branch.savepoint(),
+    (branch) => branch.rollbackToSavepoint(),
+  )
+  expect(await transact(({ database }) => lastValue(database, ["select current_setting('app.tenant')"]))).toBe('')
+})
 
 const takeFunctions = {
   postgres: "create function take() returns int language sql as 'update counter set n = n + 1 returning n'",

@@ -603,6 +603,23 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     },
   )
 
+  it.each(['see(id)', 'id ==> id'])('notices when the policy of another table begins to write: %s', async (condition) => {
+    const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer);
+      create table member as select 1 as id;
+      create function see(integer, integer default 0) returns boolean language sql as 'insert into seen values ($1); select true'`
+    const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
+    const protect = (name: string, using: string) =>
+      runExternal(`alter table ${name} enable row level security, force row level security; create policy own on ${name} using (${using})`)
+    await protect('doc', 'exists (table member)')
+    const shop = await startSteps({ doc: table<{ id: number }>(handle, 'doc').key('id') })
+    const refuse: Step = async ({ doc }) => (await doc.get(1)) && reject('no')
+    await shop.batch(refuse)
+    if (condition !== 'see(id)') await runExternal('create operator ==> (function = see, leftarg = integer, rightarg = integer)')
+    await protect('member', condition)
+    await shop.batch(refuse, () => accept())
+    expect(await runExternal('select * from seen')).toEqual([])
+  })
+
   it('keeps a setting that a policy makes during a read from the other commands', async () => {
     const schema = `create table doc (id integer primary key); insert into doc values (1);
       create function enter() returns boolean language sql as $$ select set_config('app.actor', 'ann', true) <> '' $$;

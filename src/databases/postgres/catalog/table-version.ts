@@ -37,7 +37,8 @@ export const policiesOf = (oid: string): string => `select tableoid, oid from pg
 
 /** Builds an array with the OIDs of the functions that these objects call, except for those of PostgreSQL and of extensions. */
 export const ownFunctionsOf = (objects: string): string => `array(select f.refobjid from (${objects}) as o (class, id),
-  lateral (select refobjid from pg_depend d where classid = o.class and objid = o.id and refclassid = 'pg_proc'::regclass
+  lateral (select case when refclassid = 'pg_proc'::regclass then refobjid else (select oprcode::oid from pg_operator where oid = refobjid) end as refobjid
+    from pg_depend d where classid = o.class and objid = o.id and refclassid in ('pg_proc'::regclass, 'pg_operator'::regclass)
     and not exists (select from pg_depend where classid = d.refclassid and objid = d.refobjid and deptype = 'e') offset 0) as f)`
 
 const extensionMark = '+'
@@ -69,15 +70,18 @@ export const versionSql = `case
   else ${ownVersion('t.oid')} end`
 
 const triggersMark = '#'
-const isOnLastingTable = "tgrelid not in (select oid from pg_class where relpersistence = 't')"
+const temporaryTables = "(select oid from pg_class where relpersistence = 't')"
+const isOnLastingTable = `tgrelid not in ${temporaryTables}`
 
 /**
- * Extends the version of a table whose writes may reach any other table, so that it covers every trigger and function.
- * A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
+ * Extends the version of a table whose writes may reach any other table, so that it covers every trigger, function,
+ * policy and view. A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
  */
 export const triggersVersionSql = `concat_ws(' ', '${triggersMark}',
   ${rowVersions('pg_trigger', `(tgdeferrable or tgconstraint <> 0 and not tgisinternal) and ${isOnLastingTable}`)},
   (select sum(distinct tgfoid::bigint) from pg_trigger where not tgisinternal and ${isOnLastingTable}),
+  ${rowVersions('pg_policy', `polrelid not in ${temporaryTables}`)},
+  ${rowVersions('pg_rewrite', `oid >= 16384 and ev_class not in ${temporaryTables}`)},
   ${rowVersions('pg_proc', 'oid >= 16384 and pronamespace <> pg_my_temp_schema() and not pg_is_other_temp_schema(pronamespace)')})`
 
 /** Builds a condition that is true while the table has this version. */

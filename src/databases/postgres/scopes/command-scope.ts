@@ -211,7 +211,7 @@ export class CommandScope {
 
   /** Call this when a savepoint is sent, after `takeEnding`. */
   savepoint(): void {
-    this.#beganAtSavepoint = this.#writes.length === 0 && !this.#changesSettings
+    this.#beganAtSavepoint = !this.#hasCalls
   }
 
   #clear(): void {

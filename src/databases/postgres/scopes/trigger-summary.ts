@@ -31,15 +31,16 @@ const isOwnFunction = 'p.oid = any(array(select oid from pg_proc where oid >= 16
 /** Defines `reaching`: the user's functions that meet the condition, and those that call them, even through other functions. */
 const withReaching = (condition: string): string => String.raw`with recursive own as (
   select oid, proname, prosrc, ${condition} as is_match,
-    case when prosrc = '' then array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) end as callees
+    case when prosrc = '' or prokind = 'a' then array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) end as callees
   from pg_proc p where ${isOwnFunction}
 ), reaching (oid, proname) as (
   select oid, proname from own where is_match
-  union select p.oid, p.proname from own p join reaching s on case when prosrc = '' then s.oid = any(callees)
+  union select p.oid, p.proname from own p join reaching s on case when callees is not null then s.oid = any(callees)
     when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
 
+/** Includes the functions of all operators and casts, which any expression may use. */
 const calledBy = (catalogs: string): string =>
-  `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass and classid = any('{${catalogs}}'::regclass[]))`
+  `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass and classid = any('{${catalogs},pg_operator,pg_cast}'::regclass[]))`
 
 const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
 const hasSettingView = `exists (select from pg_rewrite
