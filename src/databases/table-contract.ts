@@ -161,6 +161,8 @@ export interface TableCatalog {
   missesReplacedRows?(table: TableSchema, key: readonly string[]): boolean
   /** Returns false if another connection would find another table under this name, or wait for this transaction's lock on it. */
   isOpenToOthers?(database: ReadDatabase, table: TableSchema): Promise<boolean>
+  /** Returns true if reading the table or view may run a function that writes. The name may differ from the real one in case. */
+  readMayWrite?(database: ReadDatabase, name: string): Promise<boolean>
   /** Reads the schema of a table. Resolves with null if the table does not exist. */
   describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
   /**

@@ -12,7 +12,7 @@ import { serverMissing, startPgbouncer } from '../../dev-servers/test-support/se
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, type DatabaseHandle, defineApp, query, type ReadDatabase, type Row, table } from '../../index.ts'
+import { accept, command, type DatabaseHandle, defineApp, query, type ReadDatabase, reject, type Row, table } from '../../index.ts'
 
 async function migrated(handle: ParticipantHandle): Promise<ParticipantHandle> {
   const participant = await handle.connect()
@@ -464,7 +464,37 @@ const takeFunctions = {
 for (const [engine, open, missing] of [
   ['postgres', postgres, noPostgres],
   ['mariadb', mysql, noMariadb],
-] as const)
+] as const) {
+  it.skipIf(missing !== null)(
+    `runs a view's function for no command while it waits for a locked row: ${engine}${skipSuffix(missing)}`,
+    { timeout: 60_000 },
+    async () => {
+      const schema = `create table counter (n int); insert into counter values (0); ${takeFunctions[engine]};
+      create table item (id int primary key); insert into item values (1); create view ticket as select id, take() as n from item`
+      const shop = await migrated(open('shop', { url: await newDatabase(engine), schema }))
+      const other = await shop.connect()
+      afterTest(() => other.close())
+      const holder = await other.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+      await holder.database.sql`select * from item for update`
+      const look = command('look', {
+        input: z.null(),
+        key: () => 'all',
+        databases: { shop },
+        async run({ databases }) {
+          try {
+            await databases.shop.selectIn('ticket', 'id', [1])
+          } finally {
+            await holder.abort()
+          }
+          return reject('no')
+        },
+      })
+      const app = await startForTest(defineApp({ name: 'shop', commands: [look], dataDir: temporaryFolder(), handlerTimeoutMs: 1_200 }))
+      expect(await app.submit(look, null)).toMatchObject({ code: 'no' })
+      expect(await other.reader.sql`select n from counter`).toEqual([{ n: 0 }])
+    },
+  )
+
   it.skipIf(missing !== null)(
     `commits once what a view's function writes: ${engine}${skipSuffix(missing)}`,
     { timeout: 60_000 },
@@ -477,3 +507,4 @@ for (const [engine, open, missing] of [
       expect([await take(), await take(), await read('select n from counter')]).toEqual([1, 2, 2])
     },
   )
+}

@@ -20,6 +20,7 @@
  */
 import { databasesIn } from '../../app/table.ts'
 import { isLockedAtCommit } from '../../databases/failure-contract.ts'
+import type { CatalogHandle } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
@@ -211,8 +212,10 @@ export class LockContention {
     const skipsCooldown = this.#skipsCooldown
     this.#skipsCooldown = false
     this.#attempt = this.#isCoolingDown && !skipsCooldown ? newAttempt(new Map(), requests) : newAttempt(requests)
-    if (this.#attempt.requests.size > 0) await this.#prelockRows(batch, commands)
-    else if (quietMs > resetAfterMs) return this.#reset()
+    if (this.#attempt.requests.size > 0) {
+      await this.#prelockRows(batch, commands)
+      await batch.endScope?.(false)
+    } else if (quietMs > resetAfterMs) return this.#reset()
     else if (quietMs > backOffPeriodMs || commands.length === 0) return
     await this.#useShortWait(batch)
   }
@@ -334,7 +337,10 @@ export class LockContention {
     if (one === undefined) return
     const chosenCommands = chosen.map(({ command }) => command)
     try {
-      const handle = databasesIn(one.command.definition?.options).find(({ name }) => name === one.database)
+      const handle: CatalogHandle | undefined = databasesIn(one.command.definition?.options).find(({ name }) => name === one.database)
+      // These reads belong to no command, so nothing would undo what they write.
+      if ((await handle?.tableCatalog?.readMayWrite?.(batch.database(one.database), one.table)) === true)
+        return this.#waitInHandlers(chosenCommands)
       const rows = new Set(chosen.map(({ rows }) => rows))
       const all = createRowAccesses(batch.database(one.database), handle?.engine, one.table, rows)
       const ms = await this.#waitMsFor(all, one.command.entry.acceptedAt)
@@ -355,6 +361,14 @@ export class LockContention {
         cause: error,
       })
     }
+  }
+
+  #waitInHandlers(commands: readonly Command[]): void {
+    if (performance.now() < this.#cooldownUntil.unchangedRows) return
+    const { requests } = this.#attempt
+    for (const { entry } of commands)
+      requests.set(entry.key, { first: null, inHandlerOf: entry.command, atCommit: requests.get(entry.key)?.atCommit === true })
+    this.#attempt.isHandlerDue = true
   }
 
   /**

@@ -92,9 +92,9 @@ export class MissingRows {
   readonly #isTrial: IsTrial
   #sideEffectAt: number
 
-  /** `hasSql` is true if the handler can also write with SQL. */
-  constructor(hasSql: boolean, isTrial: IsTrial = ifMissing) {
-    this.#sideEffectAt = hasSql ? Number.POSITIVE_INFINITY : 0
+  /** `hasOtherWrites` is true if the handler can also write with SQL, or through a policy. */
+  constructor(hasOtherWrites: boolean, isTrial: IsTrial = ifMissing) {
+    this.#sideEffectAt = hasOtherWrites ? Number.POSITIVE_INFINITY : 0
     this.#isTrial = isTrial
   }
 

@@ -603,6 +603,23 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     },
   )
 
+  it('keeps a write to a row that was missing until a policy created it', async () => {
+    const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer primary key, n integer default 0);
+      create function see(integer) returns boolean language sql as 'insert into seen values ($1) on conflict do nothing; select true'`
+    const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
+    await runExternal('alter table doc enable row level security, force row level security; create policy logged on doc using (see(id))')
+    const shop = await startSteps({
+      doc: table<{ id: number }>(handle, 'doc', { readOnly: true }).key('id'),
+      seen: table<{ id: number; n: number }>(handle, 'seen').key('id'),
+    })
+    await shop.batch(async ({ doc, seen }) => {
+      await seen.get(1)
+      await doc.get(1)
+      seen.add(1, { n: 5 })
+    })
+    expect(await runExternal('select n from seen')).toEqual([{ n: 5 }])
+  })
+
   it.each(['see(id)', 'id ==> id'])('notices when the policy of another table begins to write: %s', async (condition) => {
     const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer);
       create table member as select 1 as id;

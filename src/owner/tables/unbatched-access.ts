@@ -54,7 +54,7 @@ export async function runDirectly<T>(
   reruns: Reruns,
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
-  const missingRows = new MissingRows(hasSql, reruns.isTrial)
+  const missingRows = new MissingRows(hasSql || bindings.some(({ table }) => table.schema.readHasEffects === true), reruns.isTrial)
   const access = new DirectAccess(missingRows, reruns)
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))

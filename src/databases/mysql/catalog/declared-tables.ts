@@ -14,6 +14,7 @@ import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { linesOf, namesIn, periodColumnsOf, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import { viewsQuery } from './stored-programs.ts'
 import { type TableCondition, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, keySignatureOf, quoted } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
@@ -66,6 +67,8 @@ function isCurrent(version: string, definition: string | null, triggers: unknown
 export const tableCatalog: TableCatalog = {
   hidesChildTables: true,
   missesReplacedRows: ({ primaryKey }, key) => keySignatureOf(key) !== keySignatureOf(primaryKey),
+
+  readMayWrite: async (database, name) => (await runQuery(database, viewsQuery(name.split('.').map(nameLiteral)))).length > 0,
 
   async describe(database, name) {
     const [table] = await runQuery(database, tableQuery(name))

@@ -236,6 +236,13 @@ export const tableCatalog: TableCatalog = {
     return (await runQuery(database, query)).length > 0
   },
 
+  async readMayWrite(database, name) {
+    const relation = literal(name.slice(name.lastIndexOf('.') + 1))
+    const query = `select 1 from pg_class where relname in (${relation}::name, lower(${relation})::name)
+      and case when relkind = 'v' then true when relrowsecurity then ${readHasEffectsSql} end`
+    return (await runQuery(database, query)).length > 0
+  },
+
   // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on
   // the server, which prevents the commit.
   verify(database, tables) {

@@ -81,6 +81,7 @@ export class CommandScope {
   #changesSettings = false
   #hasEnded = false
   #beganAtSavepoint = false
+  #hadCallsAtSavepoint = false
   #hasScopes = false
   /** True if no check of the declared tables' versions has followed the last call. That check also covers the triggers. */
   #hasUnverifiedCall = false
@@ -206,12 +207,15 @@ export class CommandScope {
    * A transaction without scopes may have changed settings before the savepoint.
    */
   rollBack(): void {
-    if (this.#beganAtSavepoint) this.#clear()
+    if (!this.#beganAtSavepoint) return
+    this.#clear()
+    this.#hasCalls = this.#hasUnverifiedCall = this.#hadCallsAtSavepoint
   }
 
   /** Call this when a savepoint is sent, after `takeEnding`. */
   savepoint(): void {
-    this.#beganAtSavepoint = !this.#hasCalls
+    this.#beganAtSavepoint = this.#writes.length === 0 && !this.#changesSettings
+    this.#hadCallsAtSavepoint = this.#hasCalls
   }
 
   #clear(): void {
