@@ -163,6 +163,15 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     expect(await writes((shop) => value(shop, `select * from beside${count}.v`))).toBe(true)
   })
 
+  it("runs the function of a view's FLOAT column once, keeps its digits, and locks the row", async () => {
+    const { participant } = await openShop()
+    await admin.query(`create function weigh() returns float return 1234566.5 + next_rank();
+      insert into plain values (1); create view weighed as select id, weigh() as weight from plain`)
+    const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    expect(await branch.database.selectIn('weighed', 'id', [1])).toEqual([{ id: 1, weight: 1234567.5 }])
+    await expect(admin.query('select * from plain for update nowait')).rejects.toThrow(/lock/i)
+  })
+
   it('sends no reset after calls that cannot run a program', async () => {
     const { transact, sent } = await openShop()
     await transact('select 1')

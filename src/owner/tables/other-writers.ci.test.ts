@@ -603,6 +603,25 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     },
   )
 
+  it.each([
+    ["create function via(doc) returns boolean language sql as 'select see /* audit */ ($1.id)'", 'via(doc)'],
+    ["create function via(doc, ok boolean default see(0)) returns boolean language sql as 'select ok'", 'via(doc)'],
+    [
+      `create function touched(doc) returns boolean language sql as 'select see($1.id)';
+      create function via(d doc) returns boolean language sql as 'select d.touched'`,
+      'via(doc)',
+    ],
+    ['create domain audited as integer check (see(value))', 'id::audited > 0'],
+  ])('undoes what a policy writes indirectly: %s', async (definition, condition) => {
+    const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer);
+      create function see(integer) returns boolean language sql as 'insert into seen values ($1); select true'; ${definition}`
+    const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
+    await runExternal(`alter table doc enable row level security, force row level security; create policy own on doc using (${condition})`)
+    const shop = await startSteps({ doc: table<{ id: number }>(handle, 'doc').key('id') })
+    await shop.batch(async ({ doc }) => (await doc.get(1)) && reject('no'))
+    expect(await runExternal('select * from seen')).toEqual([])
+  })
+
   it('keeps a write to a row that was missing until a policy created it', async () => {
     const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer primary key, n integer default 0);
       create function see(integer) returns boolean language sql as 'insert into seen values ($1) on conflict do nothing; select true'`

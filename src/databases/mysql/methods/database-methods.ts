@@ -246,8 +246,8 @@ class MethodExecution implements StatementSender {
     const floats = lossyFloatsOf(table, options.columns)
     // Select each FLOAT again as a double under the same name. If two result columns have the same name, the row object gets the
     // later value.
-    const extraColumns = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`)
-    if (mayRepeat) extraColumns.push(`, ${storedKeyText(columns)} as ${storedKeyColumn}`)
+    const doubles = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`).join('')
+    const storedKey = mayRepeat ? `, ${storedKeyText(columns)} as ${storedKeyColumn}` : ''
     const rows: Row[] = []
     const foundBy = new Map<SqlValue | undefined, string>()
     const limit = options.limit === undefined ? '' : ` limit ${Math.trunc(options.limit)}`
@@ -259,7 +259,12 @@ class MethodExecution implements StatementSender {
       count !== options.limit &&
       (count < keys.length || rowKey !== keySignatureOf(keyColumns))
     for (const list of lists) {
-      const text = `select ${wanted}${extraColumns.join('')} ${from} (${list})${limit}${options.lock === true ? ' for update' : ''}`
+      const [source, lock] = [`${storedKey} ${from} (${list})`, options.lock === true ? ' for update' : '']
+      // A view would run a column's function again for the double. A limit makes the server compute the subquery's rows first.
+      const text =
+        table.engine === null && doubles !== ''
+          ? `select *${doubles} from (select ${wanted}${source}${limit || ` limit ${Number.MAX_SAFE_INTEGER}`}${lock}) as found`
+          : `select ${wanted}${doubles}${source}${limit}${lock}`
       const read = async (): Promise<Row[]> => rowsOf((await this.send(table, [text], `select ${wanted} ${from}`))[0])
       let found = await read()
       for (let reads = 1; mayMissRows(found.length); reads++) {

@@ -28,15 +28,18 @@ const isWriter = String.raw`provolatile = 'v' and case when prosrc = '' then to_
  */
 const isOwnFunction = 'p.oid = any(array(select oid from pg_proc where oid >= 16384))'
 
+/** A name is called if a parenthesis follows it, perhaps after a comment. `row.name` is a call too. */
+const callPattern = String.raw`'\m%1$s"?\s*(\(|/\*|--)|\.\s*"?%1$s\M'`
+
 /** Defines `reaching`: the user's functions that meet the condition, and those that call them, even through other functions. */
 const withReaching = (condition: string): string => String.raw`with recursive own as (
   select oid, proname, prosrc, ${condition} as is_match,
-    case when prosrc = '' or prokind = 'a' then array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) end as callees
+    array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) as callees
   from pg_proc p where ${isOwnFunction}
 ), reaching (oid, proname) as (
   select oid, proname from own where is_match
-  union select p.oid, p.proname from own p join reaching s on case when callees is not null then s.oid = any(callees)
-    when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* ('\m' || regexp_replace(s.proname, '\W', '.', 'g') || '"?\s*\(') end)`
+  union select p.oid, p.proname from own p join reaching s on case when s.oid = any(callees) then true
+    when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* format(${callPattern}, regexp_replace(s.proname, '\W', '.', 'g')) end)`
 
 /** Includes the functions of all operators and casts, which any expression may use. */
 const calledBy = (catalogs: string): string =>
@@ -50,9 +53,9 @@ export const changesSettingsSql = `(exists (${withReaching(isSetter)} select fro
     where ${hasOwnTriggers} or oid = any(${calledBy('pg_attrdef,pg_constraint,pg_policy,pg_type,pg_rewrite')}))
   or exists (${settingExpressionsSql}) or ${hasSettingView})`
 
-/** True if a policy or a view writes, or changes a setting. A policy may reach any of them, through a subquery or a function. */
+/** True if a policy or a view writes, or changes a setting. A policy may reach any of them, through a subquery or a function. A domain's check counts too. */
 export const readHasEffectsSql = `(exists (${withReaching(`(${isSetter} or ${isWriter})`)} select from reaching
-    where oid = any(${calledBy('pg_policy,pg_rewrite')}))
+    where oid = any(${calledBy('pg_policy,pg_rewrite,pg_constraint')}))
   or exists (select from pg_policy where concat(polqual, polwithcheck) like ${setConfigPattern}) or ${hasSettingView})`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
