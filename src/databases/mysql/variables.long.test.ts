@@ -172,6 +172,17 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     await expect(admin.query('select * from plain for update nowait')).rejects.toThrow(/lock/i)
   })
 
+  it('refuses to lock a view unless the server really locks its rows', async () => {
+    const { participant } = await openShop()
+    await admin.query(`insert into plain values (1); create view grouped as select id, count(*) as n from plain group by id;
+      create view joined as select plain.id, note.id as note from plain left join \`a[note\` as note using (id)`)
+    const { database } = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    expect(await database.selectIn('grouped', 'id', [1], { lock: false })).toEqual([{ id: 1, n: 1 }])
+    expect(await database.selectIn('joined', 'id', [1])).toEqual([{ id: 1, note: null }])
+    await expect(admin.query('select * from plain for update nowait')).rejects.toThrow(/lock/i)
+    await expect(database.selectIn('grouped', 'id', [1])).rejects.toThrow('Pass lock: false')
+  })
+
   it('sends no reset after calls that cannot run a program', async () => {
     const { transact, sent } = await openShop()
     await transact('select 1')

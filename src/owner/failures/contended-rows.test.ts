@@ -25,6 +25,7 @@ it('finds the rows of a simple update, delete or locking select, using only the 
     1,
     2,
   ])
+  expect(wanted`delete from only cart where id = 1`).toEqual(['cart', 'select * from only cart where id = 1'])
   expect(wanted`delete from cart where id = ${1}`).toEqual(['cart', 'select * from cart where id = ?', 1])
   expect(wanted`select nextval(${'s'}) from cart c where c.id = ${1} for no key update`).toEqual([
     'cart',
@@ -39,12 +40,14 @@ it('finds only the table for any other statement', () => {
     wanted`update a set n = b.n from b where a.id = b.id`,
     wanted`update a set n = (select 1 where true)`,
     wanted`update a set n = 1 where id = nextval('s')`,
+    wanted`update a set n = 1 where "checked"(id)`,
+    wanted`update a set n = 1 where checked /* why */ (id)`,
     wanted`update a join b on a.id = b.id set n = 1 where a.id = 1`,
     wanted`insert into a values (1) on conflict (id) do update set n = 1 where a.n = 0`,
     wanted`select extract(epoch from at) from a for update`,
     wanted`select * from a where id = 1`,
     wanted`select * from a where id = 1 for update nowait`,
-  ]).toEqual(Array.from({ length: 9 }, () => ['a']))
+  ]).toEqual(Array.from({ length: 11 }, () => ['a']))
 })
 
 it.each([

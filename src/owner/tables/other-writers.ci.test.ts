@@ -6,6 +6,7 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import type { Database, InternalSelectOptions } from '../../databases/contract.ts'
+import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -611,8 +612,9 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       create function via(d doc) returns boolean language sql as 'select d.touched'`,
       'via(doc)',
     ],
+    ['', "query_to_xml('select see(1)', false, false, '') is not null"],
     ['create domain audited as integer check (see(value))', 'id::audited > 0'],
-  ])('undoes what a policy writes indirectly: %s', async (definition, condition) => {
+  ])('undoes what a policy writes indirectly: %s %s', async (definition, condition) => {
     const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer);
       create function see(integer) returns boolean language sql as 'insert into seen values ($1); select true'; ${definition}`
     const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
@@ -620,6 +622,16 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     const shop = await startSteps({ doc: table<{ id: number }>(handle, 'doc').key('id') })
     await shop.batch(async ({ doc }) => (await doc.get(1)) && reject('no'))
     expect(await runExternal('select * from seen')).toEqual([])
+  })
+
+  it('does not lock rows in advance if a column of the table may be a function', async () => {
+    const schema = `create table doc (id integer); create table plain (id integer);
+      create function touched(doc) returns boolean language sql as 'delete from plain; select true'`
+    const { handle } = await openDatabase('postgres', schema)
+    const participant = await (handle as ReturnType<typeof postgres>).connect()
+    afterTest(() => participant.close())
+    const mayWrite = (name: string) => tableCatalog.readMayWrite?.(participant.reader, name)
+    expect([await mayWrite('public.Doc'), await mayWrite('plain')]).toEqual([true, false])
   })
 
   it('keeps a write to a row that was missing until a policy created it', async () => {

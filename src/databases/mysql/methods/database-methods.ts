@@ -238,6 +238,13 @@ class MethodExecution implements StatementSender {
     const wanted = options.columns === undefined ? '*' : names.columns(options.columns)
     const from = `from ${names.table(name)} where (${names.columns(keyColumns)}) in`
     const table = await catalog.get(name, keyColumns, this.#connection, this.#run)
+    if (options.lock === true && table.isMaterialized) {
+      catalog.invalidate(name)
+      throw new HeadraceError(
+        'statement-refused',
+        `MySQL '${this.name}' cannot lock the rows of the view '${name}'. Pass lock: false, and lock the rows of its tables if you need to.`,
+      )
+    }
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     const literals = this.#keyLiterals(columns, keys)
     const lists = this.chunks(constantsOf(columns, literals).map((constant) => [constant])).map((chunk) => chunk.join(', '))

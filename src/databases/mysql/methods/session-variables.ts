@@ -138,10 +138,12 @@ export class VariableGuard {
   /** Returns false if the session must be replaced. */
   async #prepare(connection: Connection, options: RunOptions): Promise<boolean> {
     const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
+    let session = sessions.get(connection.state)
+    // A setting that a program has left could cut the following results short.
+    if (session?.assigner != null) await session.reset(connection, options)
     if (this.#programs === null || performance.now() > this.#programs.expiresAt)
       this.#programs = await readPrograms(query, this.#isMariadb())
     const programs = this.#programs
-    let session = sessions.get(connection.state)
     if (session === undefined) {
       session = new SessionVariables(programs, this.#multiStatements)
       const names = programs.list === null ? programs.variables : (await readVariableList(query, programs.list)).map(variableNamed)

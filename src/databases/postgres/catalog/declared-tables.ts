@@ -45,6 +45,10 @@ const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f
 const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql}
   else exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql})) end`
 
+/** True if a condition may call a volatile function without a parenthesis: as an operator, or like a column of the table. */
+const hasHiddenCall = `exists (select from pg_proc where provolatile = 'v' and oid = any(array(select oprcode::oid from pg_operator where oid >= 16384
+  union all select objid from pg_depend where classid = 'pg_proc'::regclass and refclassid = 'pg_type'::regclass and refobjid = reltype)))`
+
 /** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */
 const sharesDefaultWithKey = `exists (select from pg_constraint k, unnest(k.conkey, k.confkey) as pair (child, parent), pg_attribute a, pg_attribute b
   where k.contype = 'f' and (a.attrelid, a.attnum, b.attrelid, b.attnum) = (k.conrelid, pair.child, k.confrelid, pair.parent) and a.atthasdef
@@ -239,7 +243,7 @@ export const tableCatalog: TableCatalog = {
   async readMayWrite(database, name) {
     const relation = literal(name.slice(name.lastIndexOf('.') + 1))
     const query = `select 1 from pg_class where relname in (${relation}::name, lower(${relation})::name)
-      and case when relkind = 'v' then true when relrowsecurity then ${readHasEffectsSql} end`
+      and case when relkind = 'v' or ${hasHiddenCall} then true when relrowsecurity then ${readHasEffectsSql} end`
     return (await runQuery(database, query)).length > 0
   },
 

@@ -75,11 +75,12 @@ const isOnLastingTable = `tgrelid not in ${temporaryTables}`
 
 /**
  * Extends the version of a table whose writes may reach any other table, so that it covers every trigger, function,
- * policy and view. A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
+ * policy, view and domain. A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
  */
 export const triggersVersionSql = `concat_ws(' ', '${triggersMark}',
   ${rowVersions('pg_trigger', `(tgdeferrable or tgconstraint <> 0 and not tgisinternal) and ${isOnLastingTable}`)},
   (select sum(distinct tgfoid::bigint) from pg_trigger where not tgisinternal and ${isOnLastingTable}),
+  ${rowVersions('pg_constraint', 'contypid > 0')}, ${rowVersions('pg_operator', 'oid >= 16384')}, ${rowVersions('pg_cast', 'oid >= 16384')},
   ${rowVersions('pg_policy', `polrelid not in ${temporaryTables}`)},
   ${rowVersions('pg_rewrite', `oid >= 16384 and ev_class not in ${temporaryTables}`)},
   ${rowVersions('pg_proc', 'oid >= 16384 and pronamespace <> pg_my_temp_schema() and not pg_is_other_temp_schema(pronamespace)')})`

@@ -18,9 +18,11 @@ const maxAgeMs = 5_000
 /** A standard SQL body has no `prosrc`, and printing it would lock its tables. */
 const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} else to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} end`
 
+const writingBuiltIns = 'lo_(put|unlink|create?|from_bytea|import|truncate)|lowrite|query_to_xml|query_to_xml_and_xmlschema'
+
 /** Only a volatile function can write. In a standard SQL body, the command types 2 to 5 are the writes. */
 const isWriter = String.raw`provolatile = 'v' and case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':commandType [2-5] '
-  else prosrc ~* '\m(insert|delete|merge|truncate|execute)\M|\mupdate\M.*\mset\M' end`
+  else prosrc ~* '\m(insert|delete|merge|truncate|execute|${writingBuiltIns})\M|\mupdate\M.*\mset\M' end`
 
 /**
  * The planner expects an array to have ten elements. With an estimate from the table, it would compile these queries
@@ -53,10 +55,15 @@ export const changesSettingsSql = `(exists (${withReaching(isSetter)} select fro
     where ${hasOwnTriggers} or oid = any(${calledBy('pg_attrdef,pg_constraint,pg_policy,pg_type,pg_rewrite')}))
   or exists (${settingExpressionsSql}) or ${hasSettingView})`
 
+const callsWritingBuiltIn = `exists (select from (select concat(polqual, polwithcheck) from pg_policy
+    union all select ev_action::text from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384))) as expression (tree)
+  where tree like any(array(select '%:funcid ' || oid || ' %' from pg_proc where oid < 16384 and proname ~ '^(${writingBuiltIns})$')))`
+
 /** True if a policy or a view writes, or changes a setting. A policy may reach any of them, through a subquery or a function. A domain's check counts too. */
 export const readHasEffectsSql = `(exists (${withReaching(`(${isSetter} or ${isWriter})`)} select from reaching
     where oid = any(${calledBy('pg_policy,pg_rewrite,pg_constraint')}))
-  or exists (select from pg_policy where concat(polqual, polwithcheck) like ${setConfigPattern}) or ${hasSettingView})`
+  or exists (select from pg_policy where concat(polqual, polwithcheck) like ${setConfigPattern}) or ${hasSettingView}
+  or ${callsWritingBuiltIn})`
 
 /** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
 const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
