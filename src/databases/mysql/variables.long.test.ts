@@ -172,14 +172,16 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     await expect(admin.query('select * from plain for update nowait')).rejects.toThrow(/lock/i)
   })
 
-  it('refuses to lock a view unless the server really locks its rows', async () => {
+  it('refuses to lock a grouped view, but not every view that cannot be updated', async () => {
     const { participant } = await openShop()
     await admin.query(`insert into plain values (1); create view grouped as select id, count(*) as n from plain group by id;
+      create view computed as select id + 0 as id from plain;
       create view joined as select plain.id, note.id as note from plain left join \`a[note\` as note using (id)`)
     const { database } = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
     expect(await database.selectIn('grouped', 'id', [1], { lock: false })).toEqual([{ id: 1, n: 1 }])
     expect(await database.selectIn('joined', 'id', [1])).toEqual([{ id: 1, note: null }])
     await expect(admin.query('select * from plain for update nowait')).rejects.toThrow(/lock/i)
+    expect(await database.selectIn('computed', 'id', [1])).toEqual([{ id: 1 }])
     await expect(database.selectIn('grouped', 'id', [1])).rejects.toThrow('Pass lock: false')
   })
 

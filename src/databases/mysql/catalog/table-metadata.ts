@@ -30,7 +30,7 @@ export interface TableMetadata {
   readonly name: string
   /** The storage engine, or null for a view. The tables behind a view are not checked. */
   readonly engine: string | null
-  /** True for a view whose rows the server computes in advance. FOR UPDATE then locks nothing. */
+  /** True for a view that certainly has no rows for FOR UPDATE to lock, because the server computes them in advance. */
   readonly isMaterialized: boolean
   /** The columns by lowercase name. */
   readonly columns: ReadonlyMap<string, Column>
@@ -64,9 +64,9 @@ export interface TableMetadata {
   readonly definition: string | null
 }
 
-/** A view with an outer join is not updatable either, but it is locked. */
+/** With a join or a subquery, another part of the view may be locked. */
 const materializedViewQuery = (where: string): string => `select 1 from information_schema.views where ${where} and is_updatable = 'NO'
-  and (view_definition not like '% left join %' or view_definition rlike ' (group by|distinct|union|limit|over) |(count|sum|min|max|avg|group_concat)[(]')`
+  and view_definition rlike ' (group by|distinct|union) ' and view_definition not rlike ' join |[(]select '`
 
 /** The maximum number of cached tables per participant. Beyond this limit, the table that was loaded first is evicted. */
 const tablesMax = 1_000
