@@ -613,6 +613,16 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       'via(doc)',
     ],
     ['', "query_to_xml('select see(1)', false, false, '') is not null"],
+    ...['ändere', 'long'.repeat(20)].map((name) => [
+      `create function ${name}() returns boolean language sql as 'select see(1)';
+      create function via() returns boolean language sql as 'select ${name}()'`,
+      'via()',
+    ]),
+    [
+      `alter table seen rename to source; create materialized view seen as table source; insert into source values (1);
+      create function via() returns boolean language sql as 'refresh materialized view seen; select true'`,
+      'via()',
+    ],
     ['create domain audited as integer check (see(value))', 'id::audited > 0'],
   ])('undoes what a policy writes indirectly: %s %s', async (definition, condition) => {
     const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer);

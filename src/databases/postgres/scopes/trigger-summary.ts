@@ -18,11 +18,11 @@ const maxAgeMs = 5_000
 /** A standard SQL body has no `prosrc`, and printing it would lock its tables. */
 const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} else to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} end`
 
-const writingBuiltIns = 'lo_(put|unlink|create?|from_bytea|import|truncate)|lowrite|query_to_xml|query_to_xml_and_xmlschema'
+const writingBuiltIns = 'pg_notify|lo_(put|unlink|create?|from_bytea|import|truncate)|lowrite|query_to_xml|query_to_xml_and_xmlschema'
 
 /** Only a volatile function can write. In a standard SQL body, the command types 2 to 5 are the writes. */
 const isWriter = String.raw`provolatile = 'v' and case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':commandType [2-5] '
-  else prosrc ~* '\m(insert|delete|merge|truncate|execute|${writingBuiltIns})\M|\mupdate\M.*\mset\M' end`
+  else prosrc ~* '\m(insert|delete|merge|truncate|execute|notify|refresh|copy|create|alter|drop|grant|revoke|${writingBuiltIns})\M|\mupdate\M.*\mset\M' end`
 
 /**
  * The planner expects an array to have ten elements. With an estimate from the table, it would compile these queries
@@ -30,8 +30,8 @@ const isWriter = String.raw`provolatile = 'v' and case when prosrc = '' then to_
  */
 const isOwnFunction = 'p.oid = any(array(select oid from pg_proc where oid >= 16384))'
 
-/** A name is called if a parenthesis follows it, perhaps after a comment. `row.name` is a call too. */
-const callPattern = String.raw`'\m%1$s"?\s*(\(|/\*|--)|\.\s*"?%1$s\M'`
+/** A name is called if a parenthesis follows it, perhaps after a comment. `row.name` is a call too. The server cuts a long name. */
+const callPattern = String.raw`'(?<!\w)%1$s"?\s*(\(|/\*|--)|\.\s*"?%1$s(?!\w)'`
 
 /** Defines `reaching`: the user's functions that meet the condition, and those that call them, even through other functions. */
 const withReaching = (condition: string): string => String.raw`with recursive own as (
@@ -41,7 +41,8 @@ const withReaching = (condition: string): string => String.raw`with recursive ow
 ), reaching (oid, proname) as (
   select oid, proname from own where is_match
   union select p.oid, p.proname from own p join reaching s on case when s.oid = any(callees) then true
-    when strpos(lower(prosrc), lower(s.proname)) > 0 then prosrc ~* format(${callPattern}, regexp_replace(s.proname, '\W', '.', 'g')) end)`
+    when strpos(lower(prosrc), lower(s.proname)) > 0
+      then octet_length(s.proname) >= 60 or prosrc ~* format(${callPattern}, regexp_replace(s.proname, '\W', '.', 'g')) end)`
 
 /** Includes the functions of all operators and casts, which any expression may use. */
 const calledBy = (catalogs: string): string =>
