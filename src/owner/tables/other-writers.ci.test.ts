@@ -623,6 +623,11 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       create function via() returns boolean language sql as 'refresh materialized view seen; select true'`,
       'via()',
     ],
+    ["create function via() returns boolean return query_to_xml('select see(1)', false, false, '') is not null", 'via()'],
+    [
+      `create function via() returns boolean language plpgsql stable as $$ begin execute format('select %I(1)', 'see'); return true; end $$`,
+      'via()',
+    ],
     ['create domain audited as integer check (see(value))', 'id::audited > 0'],
   ])('undoes what a policy writes indirectly: %s %s', async (definition, condition) => {
     const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer);

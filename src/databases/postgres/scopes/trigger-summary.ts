@@ -20,9 +20,14 @@ const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} 
 
 const writingBuiltIns = 'pg_notify|lo_(put|unlink|create?|from_bytea|import|truncate)|lowrite|query_to_xml|query_to_xml_and_xmlschema'
 
-/** Only a volatile function can write. In a standard SQL body, the command types 2 to 5 are the writes. */
-const isWriter = String.raw`provolatile = 'v' and case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':commandType [2-5] '
-  else prosrc ~* '\m(insert|delete|merge|truncate|execute|notify|refresh|copy|create|alter|drop|grant|revoke|${writingBuiltIns})\M|\mupdate\M.*\mset\M' end`
+/** LIKE patterns for a parsed expression that calls one of these functions. */
+const writingBuiltInCalls = `array(select '%:funcid ' || oid || ' %' from pg_proc where oid < 16384 and proname ~ '^(${writingBuiltIns})$')`
+
+/** Only a volatile function can write, but any function can call one. In a standard SQL body, the command types 2 to 5 are the writes. */
+const isWriter = String.raw`case when prosrc = ''
+  then to_jsonb(p) ->> 'prosqlbody' ~ ':commandType [2-5] ' or to_jsonb(p) ->> 'prosqlbody' like any(${writingBuiltInCalls})
+  else prosrc ~* '\m(execute|${writingBuiltIns})\M' or provolatile = 'v'
+    and prosrc ~* '\m(insert|delete|merge|truncate|notify|refresh|copy|create|alter|drop|grant|revoke)\M|\mupdate\M.*\mset\M' end`
 
 /**
  * The planner expects an array to have ten elements. With an estimate from the table, it would compile these queries
@@ -58,7 +63,7 @@ export const changesSettingsSql = `(exists (${withReaching(isSetter)} select fro
 
 const callsWritingBuiltIn = `exists (select from (select concat(polqual, polwithcheck) from pg_policy
     union all select ev_action::text from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384))) as expression (tree)
-  where tree like any(array(select '%:funcid ' || oid || ' %' from pg_proc where oid < 16384 and proname ~ '^(${writingBuiltIns})$')))`
+  where tree like any(${writingBuiltInCalls}))`
 
 /** True if a policy or a view writes, or changes a setting. A policy may reach any of them, through a subquery or a function. A domain's check counts too. */
 export const readHasEffectsSql = `(exists (${withReaching(`(${isSetter} or ${isWriter})`)} select from reaching
