@@ -154,7 +154,7 @@ export class MysqlBranch implements Branch {
     return this.#wrote
   }
 
-  /** The server does not tell whether a transaction has written, so a read of any view counts. */
+  /** The server does not tell whether a transaction has written, so a read that names any view or routine counts. */
   async detectWrites(): Promise<void> {
     if (this.#readNames.size === 0) return
     const text = viewsQuery([...this.#readNames].map(this.#host.quote))

@@ -159,6 +159,8 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     }
     expect(await writes((shop) => shop.sql`select 1 as \`é\`, 'ranked😀' from plain`)).toBe(false)
     expect(await writes((shop) => shop.sql`select * from plain, \`new é\``)).toBe(true)
+    await admin.query('create function date_trunc() returns int return 1')
+    expect(await writes((shop) => shop.sql`select date_trunc()`)).toBe(true)
     expect(await writes((shop) => shop.selectIn('ranked', 'place', [1], { lock: false }))).toBe(true)
     expect(await writes((shop) => value(shop, `select * from beside${count}.v`))).toBe(true)
   })

@@ -427,7 +427,8 @@ it.skipIf(noPostgres !== null)(
     const schema = `create table parent (id int primary key); create table log as select 1 as n;
     create table child (id int references parent deferrable initially deferred);
     create function drain() returns void language sql as 'truncate log'; create view drained as select 1 from drain();
-    select lo_create(7); create view unlinked as select lo_unlink(7);
+    select lo_create(7); create function unlink() returns int stable language sql as 'select lo_unlink(7)';
+    create view unlinked as select unlink();
     create function adopt() returns int language sql as 'insert into child values (1) returning id'; create view adopted as select adopt()`
     const shop = await migrated(postgres('shop', { url: await newDatabase('postgres'), schema }))
     const { batch, read } = await openShop(shop, { withFile: true })

@@ -628,6 +628,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       `create function via() returns boolean language plpgsql stable as $$ begin execute format('select %I(1)', 'see'); return true; end $$`,
       'via()',
     ],
+    ['', "exists (select from ts_stat('select to_tsvector(see(1)::text)'))"],
     ['create domain audited as integer check (see(value))', 'id::audited > 0'],
   ])('undoes what a policy writes indirectly: %s %s', async (definition, condition) => {
     const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer);

@@ -46,9 +46,10 @@ export const namesInSql = (words: string): string[] =>
     (name) => /^[^\ud800-\udfff]{1,64}$/.test(name),
   )
 
-/** Returns a query that finds a row if one of these string literals names a view, perhaps in a schema that another one names. */
+/** Returns a query that finds a row if one of these string literals names a view or a routine. A view's schema may be among them. */
 export const viewsQuery = (names: readonly string[]): string =>
-  `select 1 from information_schema.views where table_schema in (database(), ${names.join()}) and table_name in (${names.join()}) limit 1`
+  `select 1 from information_schema.views where table_schema in (database(), ${names.join()}) and table_name in (${names.join()})
+union all select 1 from information_schema.routines where routine_schema = database() and routine_name in (${names.join()}) limit 1`
 
 /** Returns the bodies of the stored programs that may use a user variable, as far as the account can see them. */
 export const readProgramBodies = async (query: QueryFunction): Promise<string[]> =>

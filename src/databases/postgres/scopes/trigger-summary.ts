@@ -18,7 +18,8 @@ const maxAgeMs = 5_000
 /** A standard SQL body has no `prosrc`, and printing it would lock its tables. */
 const isSetter = `case when prosrc <> '' then prosrc ~* ${settingSourcePattern} else to_jsonb(p) ->> 'prosqlbody' like ${setConfigPattern} end`
 
-const writingBuiltIns = 'pg_notify|lo_(put|unlink|create?|from_bytea|import|truncate)|lowrite|query_to_xml|query_to_xml_and_xmlschema'
+const writingBuiltIns =
+  'pg_notify|lo_(put|unlink|create?|from_bytea|import|truncate)|lowrite|ts_stat|ts_rewrite|query_to_xml|query_to_xml_and_xmlschema'
 
 /** LIKE patterns for a parsed expression that calls one of these functions. */
 const writingBuiltInCalls = `array(select '%:funcid ' || oid || ' %' from pg_proc where oid < 16384 and proname ~ '^(${writingBuiltIns})$')`
