@@ -650,6 +650,29 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect([await mayWrite('public.Doc'), await mayWrite('plain')]).toEqual([true, false])
   })
 
+  it.each([
+    ['', '', 'when (link(new.id))'],
+    ['create view linked as select link(1) as ok;', 'perform ok from linked;', ''],
+    ['create operator ### (function = link, rightarg = integer);', 'if ### new.id then end if;', ''],
+  ])(
+    'checks what a trigger writes indirectly before the next command, despite triggersSet: %s%s%s',
+    async (definition, body, condition) => {
+      const schema = `create table parent (id integer primary key); create table item (id integer primary key);
+      create table child (id integer references parent deferrable initially deferred);
+      create function link(integer) returns boolean language sql as 'insert into child values ($1); select true'; ${definition}
+      create function added() returns trigger language plpgsql as $$ begin ${body} return new; end $$;
+      create trigger added after insert on item for each row ${condition} execute function added()`
+      const { handle } = await openDatabase('postgres', schema)
+      const tables = { item: table(handle, 'item', { triggersSet: [] }), parent: table(handle, 'parent') }
+      const shop = await startSteps(tables, { constraints: { child_id_fkey: 'no-parent' } })
+      const outcomes = await shop.batch(
+        ({ item }) => item.insert({ id: 1 }),
+        ({ parent }) => parent.insert({ id: 1 }),
+      )
+      expect(outcomes).toEqual([expect.stringContaining('no-parent'), null])
+    },
+  )
+
   it('keeps a write to a row that was missing until a policy created it', async () => {
     const schema = `create table doc (id integer primary key); insert into doc values (1); create table seen (id integer primary key, n integer default 0);
       create function see(integer) returns boolean language sql as 'insert into seen values ($1) on conflict do nothing; select true'`

@@ -124,7 +124,8 @@ const describeQuery = (
       and not exists (select from pg_publication_rel r where prrelid = t.oid and coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') is not null)),
   'isLockable', has_any_column_privilege(t.oid, 'update'),
   'cascades', exists (select from pg_constraint where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
-  'deferred', case when exists (select from pg_trigger where tginitdeferred) and ${writesOtherRows} then 'triggers'
+  'deferred', case when exists (select from pg_trigger where tginitdeferred)
+      and (${writesOtherRows} or ${triggerMayQuery} or relhastriggers and ${hasHiddenCall}) then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'changesSettings', ${writeChangesSettings},
