@@ -42,12 +42,13 @@ it('finds only the table for any other statement', () => {
     wanted`update a set n = 1 where id = nextval('s')`,
     wanted`update a set n = 1 where "checked"(id)`,
     wanted`update a set n = 1 where checked /* why */ (id)`,
+    wanted`update a set n = 1 where id in (table allowed)`,
     wanted`update a join b on a.id = b.id set n = 1 where a.id = 1`,
     wanted`insert into a values (1) on conflict (id) do update set n = 1 where a.n = 0`,
     wanted`select extract(epoch from at) from a for update`,
     wanted`select * from a where id = 1`,
     wanted`select * from a where id = 1 for update nowait`,
-  ]).toEqual(Array.from({ length: 11 }, () => ['a']))
+  ]).toEqual(Array.from({ length: 12 }, () => ['a']))
 })
 
 it.each([

@@ -63,7 +63,8 @@ function rowsOfStatement(parts: readonly string[], values: readonly SqlValue[]):
   const [head, target] = updatePattern.exec(text) ?? deletePattern.exec(text) ?? matchLockingSelect(text) ?? []
   if (head === undefined || text.match(/\b(?:select|where|from)\b/gi)?.length !== expectedKeywordCount(text)) return { table, rows: null }
   const condition = text.slice(head.length).replace(/\s(?:returning\s.*|for\s+(?:no\s+key\s+)?update\s*)$/is, '')
-  if (/\b(?!(?:in|any|and|or|not)\b)\w+\s*\(|["`$\u0080-\uffff]\s*\(|\bfor\b|;|--|#|\/\*/i.test(condition)) return { table, rows: null }
+  if (/\b(?!(?:in|any|and|or|not)\b)\w+\s*\(|["`$\u0080-\uffff]\s*\(|\b(?:for|table)\b|;|--|#|\/\*/i.test(condition))
+    return { table, rows: null }
   const before = head.split(placeholder).length - 1
   const selectParts = `select * from ${target} where ${condition}`.split(placeholder)
   const keepsKeys = /^update|\sno\s+key\s+update$/i.test(text)

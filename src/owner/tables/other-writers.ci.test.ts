@@ -613,7 +613,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       'via(doc)',
     ],
     ['', "query_to_xml('select see(1)', false, false, '') is not null"],
-    ...['ändere', 'long'.repeat(20)].map((name) => [
+    ...['ändere', '"a""b"', 'long'.repeat(20)].map((name) => [
       `create function ${name}() returns boolean language sql as 'select see(1)';
       create function via() returns boolean language sql as 'select ${name}()'`,
       'via()',
@@ -642,7 +642,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
 
   it('does not lock rows in advance if a column of the table may be a function', async () => {
     const schema = `create table doc (id integer); create table plain (id integer);
-      create function touched(doc) returns boolean language sql as 'delete from plain; select true'`
+      create function touched(doc) returns boolean language sql stable as 'select true'`
     const { handle } = await openDatabase('postgres', schema)
     const participant = await (handle as ReturnType<typeof postgres>).connect()
     afterTest(() => participant.close())
@@ -652,7 +652,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
 
   it.each([
     ['', '', 'when (link(new.id))'],
-    ['create view linked as select link(1) as ok;', 'perform ok from linked;', ''],
+    ['create domain linked as integer check (link(value));', 'new.id := new.id::linked;', ''],
     ['create operator ### (function = link, rightarg = integer);', 'if ### new.id then end if;', ''],
   ])(
     'checks what a trigger writes indirectly before the next command, despite triggersSet: %s%s%s',

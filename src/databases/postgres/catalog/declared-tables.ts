@@ -30,7 +30,7 @@ const callsOwnFunction = (objects: string): string =>
 /** True unless the source of the function `f` shows that it writes no row. The extension `moddatetime` only sets a column. */
 const functionMayWrite = String.raw`case (select lanname from pg_language where oid = f.prolang)
   when 'plpgsql' then f.prosrc ~* '\m(insert|update|delete|merge|execute|call)\M(?!'')'
-    or exists (select from pg_proc g where g.oid >= 16384 and g.prorettype <> 'trigger'::regtype and strpos(lower(f.prosrc), lower(g.proname)) > 0)
+    or exists (select from pg_proc g where g.oid >= 16384 and g.prorettype <> 'trigger'::regtype and strpos(lower(f.prosrc), lower(replace(g.proname, '"', '""'))) > 0)
   else f.oid >= 16384 and f.prosrc <> 'moddatetime' end`
 
 /** True if a write to the table `t` may run statements that write other rows. */
@@ -45,8 +45,15 @@ const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f
 const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql}
   else exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql})) end`
 
-/** True if a condition may call a volatile function without a parenthesis: as an operator, or like a column of the table. */
-const hasHiddenCall = `exists (select from pg_proc where provolatile = 'v' and oid = any(array(select oprcode::oid from pg_operator where oid >= 16384
+/**
+ * True if an expression may call a function that writes, without naming it before a parenthesis: as an operator, a cast, a
+ * domain's check, or like a column of the table. A stable function may call a volatile one, unless it is written in C.
+ */
+const hasHiddenCall = `exists (select from pg_proc where (provolatile = 'v' or provolatile = 's' and prolang not in (12, 13)) and oid = any(array(
+  select oprcode::oid from pg_operator where oid >= 16384
+  union all select castfunc from pg_cast where oid >= 16384
+  union all select refobjid from pg_depend where classid = 'pg_constraint'::regclass and refclassid = 'pg_proc'::regclass
+    and objid = any(array(select oid from pg_constraint where contypid > 0))
   union all select objid from pg_depend where classid = 'pg_proc'::regclass and refclassid = 'pg_type'::regclass and refobjid = reltype)))`
 
 /** True if a foreign key compares the column `c` with a default: its own, or that of a column which references it. */

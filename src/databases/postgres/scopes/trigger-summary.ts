@@ -41,7 +41,7 @@ const callPattern = String.raw`'(?<!\w)%1$s"?\s*(\(|/\*|--)|\.\s*"?%1$s(?!\w)'`
 
 /** Defines `reaching`: the user's functions that meet the condition, and those that call them, even through other functions. */
 const withReaching = (condition: string): string => String.raw`with recursive own as (
-  select oid, proname, prosrc, ${condition} as is_match,
+  select oid, replace(proname, '"', '""') as proname, prosrc, ${condition} as is_match,
     array(select refobjid from pg_depend where classid = 'pg_proc'::regclass and objid = p.oid) as callees
   from pg_proc p where ${isOwnFunction}
 ), reaching (oid, proname) as (
