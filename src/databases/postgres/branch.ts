@@ -43,7 +43,7 @@ import { withPlainTimes } from './catalog/time-defaults.ts'
 import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
-import type { TriggerSummary } from './scopes/trigger-summary.ts'
+import { readHasEffectsSql, type TriggerSummary } from './scopes/trigger-summary.ts'
 import {
   restoreZoneSql,
   sessionSettingsSql,
@@ -95,12 +95,14 @@ const settingsOneByOne = transactionSettings.map(uncachedPart)
 
 /**
  * Tells from the transaction's locks whether it may have written. A row lock assigns a transaction id too, so that id cannot
- * tell. Some effects leave no lock, so a view counts if its functions may be or call volatile ones. A dropped table has no name.
+ * tell. Some effects leave no lock, so a view counts if its functions may be or call volatile ones,
+ * and so does a policy with effects. A dropped table has no name.
  */
 const hasWrittenPart: PipelineStatement = {
   text: String.raw`select exists (select from pg_locks left join pg_class c on c.oid = relation
     where pid = pg_backend_pid() and locktype = 'relation' and case
       when mode not in ('AccessShareLock', 'RowShareLock', 'SIReadLock') then coalesce(relname, '') !~ '^headrace_epoch'
+      when relrowsecurity then ${readHasEffectsSql}
       when relkind = 'v' and c.oid >= 16384 then exists (select from pg_rewrite, regexp_matches(ev_action::text, ':(?:op)?funcid (\d+)', 'g') as id
         where ev_class = c.oid and (select provolatile = 'v' or provolatile = 's' and p.oid >= 16384 from pg_proc p where p.oid = id[1]::oid)) end) as has_written`,
   values: [],

@@ -7,6 +7,7 @@ import { afterTest, startForTest, temporaryFolder } from '../../../test/support/
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import type { Database, InternalSelectOptions } from '../../databases/contract.ts'
 import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
+import { newGid } from '../../databases/test-support/engines.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
@@ -640,6 +641,24 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await runExternal('select * from seen')).toEqual([])
   })
 
+  it("counts a policy's effect as a write, although it leaves no lock", async () => {
+    const schema = 'create table doc as select 1 as id; create table plain as select 1 as id; select lo_create(7)'
+    const { handle, runExternal } = await openDatabase('postgres', schema, 'shop', asOwnRole)
+    await runExternal(
+      'alter table doc enable row level security, force row level security; create policy own on doc using (lo_unlink(7) = 1)',
+    )
+    const participant = await (handle as ReturnType<typeof postgres>).connect()
+    afterTest(() => participant.close())
+    const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    const writes = async (name: string): Promise<boolean> => {
+      await branch.database.selectIn(name, 'id', [1], { lock: false })
+      await branch.detectWrites?.()
+      return branch.wrote
+    }
+    expect([await writes('plain'), await writes('doc')]).toEqual([false, true])
+    await branch.abort()
+  })
+
   it('does not lock rows in advance if a column of the table may be a function', async () => {
     const schema = `create table doc (id integer); create table plain (id integer);
       create function touched(doc) returns boolean language sql stable as 'select true'`
@@ -657,11 +676,12 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
   ])(
     'checks what a trigger writes indirectly before the next command, despite triggersSet: %s%s%s',
     async (definition, body, condition) => {
-      const schema = `create table parent (id integer primary key); create table item (id integer primary key);
+      const schema = `create table parent (id integer primary key); create table item (id integer primary key) partition by range (id);
+      create table part partition of item default;
       create table child (id integer references parent deferrable initially deferred);
       create function link(integer) returns boolean language sql as 'insert into child values ($1); select true'; ${definition}
       create function added() returns trigger language plpgsql as $$ begin ${body} return new; end $$;
-      create trigger added after insert on item for each row ${condition} execute function added()`
+      create trigger added after insert on part for each row ${condition} execute function added()`
       const { handle } = await openDatabase('postgres', schema)
       const tables = { item: table(handle, 'item', { triggersSet: [] }), parent: table(handle, 'parent') }
       const shop = await startSteps(tables, { constraints: { child_id_fkey: 'no-parent' } })

@@ -132,7 +132,7 @@ const describeQuery = (
   'isLockable', has_any_column_privilege(t.oid, 'update'),
   'cascades', exists (select from pg_constraint where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
   'deferred', case when exists (select from pg_trigger where tginitdeferred)
-      and (${writesOtherRows} or ${triggerMayQuery} or relhastriggers and ${hasHiddenCall}) then 'triggers'
+      and (${writesOtherRows} or ${triggerMayQuery} or exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal) and ${hasHiddenCall}) then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'changesSettings', ${writeChangesSettings},
