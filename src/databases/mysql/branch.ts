@@ -36,7 +36,7 @@ import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHo
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
-import { namesInSql, viewsQuery } from './catalog/stored-programs.ts'
+import { namesInSql, viewOrRoutineQuery } from './catalog/stored-programs.ts'
 import { WritePipeline } from './methods/write-pipeline.ts'
 import { DatabaseMethods, type DatabaseMethodsOptions, isInterrupted } from './methods/database-methods.ts'
 
@@ -157,7 +157,7 @@ export class MysqlBranch implements Branch {
   /** The server does not tell whether a transaction has written, so a read that names any view or routine counts. */
   async detectWrites(): Promise<void> {
     if (this.#readNames.size === 0) return
-    const text = viewsQuery([...this.#readNames].map(this.#host.quote))
+    const text = viewOrRoutineQuery([...this.#readNames].map(this.#host.quote))
     const [views] = await this.#enqueue((options) => this.#connection.run(text, { ...options, shape: 'the views of a branch' }))
     this.#wrote = rowsOf(views).length > 0
   }

@@ -94,9 +94,9 @@ const settingsAtOnce: PipelineStatement = { text: transactionSettingsQuery, valu
 const settingsOneByOne = transactionSettings.map(uncachedPart)
 
 /**
- * Tells from the transaction's locks whether it may have written. A row lock assigns a transaction id too, so that id cannot
- * tell. Some effects leave no lock, so a view counts if its functions may be or call volatile ones,
- * and so does a policy with effects. A dropped table has no name.
+ * Tells whether the transaction may have written, from the locks that it holds. Its transaction id cannot tell, because a row
+ * lock assigns one too. Some effects leave no write lock, so a read also counts if a policy has effects, or if a view may run
+ * a volatile function. The lock on a dropped table has no row in `pg_class`.
  */
 const hasWrittenPart: PipelineStatement = {
   text: String.raw`select exists (select from pg_locks left join pg_class c on c.oid = relation

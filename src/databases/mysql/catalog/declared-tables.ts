@@ -14,9 +14,9 @@ import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { linesOf, namesIn, periodColumnsOf, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
-import { viewsQuery } from './stored-programs.ts'
+import { viewOrRoutineQuery } from './stored-programs.ts'
 import { type TableCondition, triggerExistsSql } from './triggers.ts'
-import { definitionOf, definitionQuery, keySignatureOf, quoted } from './table-metadata.ts'
+import { definitionOf, definitionQuery, keySignatureOf, quoted, quotedTable } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
 
 /** Formats a name as a string literal. The meaning of a backslash depends on the SQL mode, so a name with one is written in hex. */
@@ -68,7 +68,7 @@ export const tableCatalog: TableCatalog = {
   hidesChildTables: true,
   missesReplacedRows: ({ primaryKey }, key) => keySignatureOf(key) !== keySignatureOf(primaryKey),
 
-  readMayWrite: async (database, name) => (await runQuery(database, viewsQuery(name.split('.').map(nameLiteral)))).length > 0,
+  readMayWrite: async (database, name) => (await runQuery(database, viewOrRoutineQuery(name.split('.').map(nameLiteral)))).length > 0,
 
   async describe(database, name) {
     const [table] = await runQuery(database, tableQuery(name))
@@ -148,7 +148,7 @@ export const tableCatalog: TableCatalog = {
   nextIds,
 
   async lowestIdFrom(database, { name }, column, id) {
-    const [table, key] = [quoted(name).replace('.', '`.`'), quoted(column)]
+    const [table, key] = [quotedTable(name), quoted(column)]
     const [row] = await runQuery(
       database,
       `select ${key} as id from ${table} where ${key} >= ${id} order by ${key} limit 1 lock in share mode`,

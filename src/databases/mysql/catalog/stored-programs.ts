@@ -47,7 +47,7 @@ export const namesInSql = (words: string): string[] =>
   )
 
 /** Returns a query that finds a row if one of these string literals names a view or a routine. A view's schema may be among them. */
-export const viewsQuery = (names: readonly string[]): string =>
+export const viewOrRoutineQuery = (names: readonly string[]): string =>
   `select 1 from information_schema.views where table_schema in (database(), ${names.join()}) and table_name in (${names.join()})
 union all select 1 from information_schema.routines where routine_schema = database() and routine_name in (${names.join()}) limit 1`
 

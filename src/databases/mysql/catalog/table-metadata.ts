@@ -225,7 +225,10 @@ export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}
 const assignsVariable = (definition: string): boolean =>
   definition.includes(':=') && definition.replace(/`[^`]*`|'(?:[^'\\]|\\.)*'/gs, '').includes(':=')
 
-export const definitionQuery = (name: string): string => `show create table ${quoted(name).replace('.', '`.`')}`
+/** Quotes the schema and the table of a name such as `shop.item` separately. */
+export const quotedTable = (name: string): string => quoted(name).replace('.', '`.`')
+
+export const definitionQuery = (name: string): string => `show create table ${quotedTable(name)}`
 
 /**
  * Returns the normalized output of SHOW CREATE TABLE. The next AUTO_INCREMENT value is removed, because every insert

@@ -9,7 +9,7 @@ import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { positionsOf } from '../../sql/returning.ts'
 import { isCatalogQuery } from '../../sql/table-schema.ts'
 import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
-import { keySignatureOf, quoted, type TableMetadata } from '../catalog/table-metadata.ts'
+import { keySignatureOf, quoted, quotedTable, type TableMetadata } from '../catalog/table-metadata.ts'
 import { MetadataCheck, type MetadataCheckOptions } from '../catalog/metadata-check.ts'
 import type { RunOptions, Connection } from '../../../connections/mysql/connection.ts'
 import { exemptFromSafeUpdates } from '../../../connections/mysql/safe-updates.ts'
@@ -91,7 +91,7 @@ export class DatabaseMethods {
     if (variables.needsReset(scope)) await variables.reset(connection, options)
     if (call.method !== 'sql') {
       if (variables.mayAssign(call)) variables.assigner = scope
-      this.#options.onUse?.(quoted(call.table).replace('.', '`.`'))
+      this.#options.onUse?.(quotedTable(call.table))
     }
     try {
       const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)

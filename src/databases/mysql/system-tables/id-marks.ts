@@ -19,7 +19,7 @@ import type { ReadDatabase, Row } from '../../contract.ts'
 import type { MethodCall, SqlCall } from '../../sql/database-method-calls.ts'
 import { autoIncrementOf, type IdColumn, type IdRequest, type InsertCall, markAfter, withIdsAfter } from '../../sql/id-reservation.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
-import { definitionQuery, quoted } from '../catalog/table-metadata.ts'
+import { definitionQuery, quoted, quotedTable } from '../catalog/table-metadata.ts'
 import type { Quote } from '../methods/values.ts'
 import type { Layout } from './table-name-layouts.ts'
 
@@ -115,7 +115,7 @@ export class IdMarks {
   async #lock(name: string, { table, column }: IdColumn, run: RunInBranch): Promise<{ mark: bigint | undefined; highestId: bigint }> {
     const results = await run([
       `select epoch from ${this.#host.layout.epochs} where ${this.#rowSql(name)} for update`,
-      `select max(${quoted(column)}) as id from ${quoted(table.name).replace('.', '`.`')}`,
+      `select max(${quoted(column)}) as id from ${quotedTable(table.name)}`,
       definitionQuery(table.name),
     ])
     const [stored, highest, definition] = results.map((result) => rowsOf(result)[0])
