@@ -174,17 +174,44 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     await expect(admin.query('select * from plain for update nowait')).rejects.toThrow(/lock/i)
   })
 
-  it('refuses to lock a grouped view, but not every view that cannot be updated', async () => {
-    const { participant } = await openShop()
-    await admin.query(`insert into plain values (1); create view grouped as select id, count(*) as n from plain group by id;
-      create view computed as select id + 0 as id from plain;
-      create view joined as select plain.id, note.id as note from plain left join \`a[note\` as note using (id)`)
-    const { database } = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
-    expect(await database.selectIn('grouped', 'id', [1], { lock: false })).toEqual([{ id: 1, n: 1 }])
-    expect(await database.selectIn('joined', 'id', [1])).toEqual([{ id: 1, note: null }])
-    await expect(admin.query('select * from plain for update nowait')).rejects.toThrow(/lock/i)
-    expect(await database.selectIn('computed', 'id', [1])).toEqual([{ id: 1 }])
-    await expect(database.selectIn('grouped', 'id', [1])).rejects.toThrow('Pass lock: false')
+  it('refuses to repeat the read of a FLOAT if that changes a variable', async () => {
+    const { transact } = await openShop()
+    await admin.query(`create table part (weight float); insert into part values (1234567.5);
+      create view counted as select weight, next_rank() as place from part; create view greeted as select weight, greet() as text from part`)
+    expect(await transact('select * from greeted')).toBe(1234567.5)
+    await expect(transact('select * from counted')).rejects.toThrow('weight + 0e0')
+  })
+
+  it.each([true, false])('either locks the row behind a view or refuses the lock (may read the table: %s)', async (mayReadTable) => {
+    const { participant } = await openShop(mayReadTable ? undefined : 'show view')
+    await admin.query(`create database behind${count}; create table behind${count}.item (id int primary key);
+      insert into behind${count}.item values (1), (2); create view item as select * from behind${count}.item;
+      create view grouped as select id from item group by id; create algorithm = temptable view computed as select * from item;
+      create view limited as select * from item limit 1; create view lowest as select min(id) as id from item;
+      create view nested as select id from grouped join computed using (id); create view over_grouped as select * from grouped;
+      create view counting as select id, (select count(*) from plain where plain.id = item.id) as n from item;
+      create view over_counting as select * from counting;
+      create view joined as select item.id from item left join plain using (id); create view replaced as select * from item`)
+    const lock = async (view: string): Promise<unknown> => {
+      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+      const result = await branch.database.selectIn(view, 'id', [1]).then(
+        () =>
+          admin.query('select * from item for update nowait').then(
+            () => 'not locked',
+            () => 'locked',
+          ),
+        ({ message }) => (message.includes('Pass lock: false') ? 'refused' : message),
+      )
+      await branch.abort()
+      return result
+    }
+    expect([await lock('item'), await lock('replaced')]).toEqual(['locked', 'locked'])
+    expect(await lock('joined')).toBe(mayReadTable ? 'locked' : 'refused')
+    for (const view of ['counting', 'over_counting'])
+      expect([view, await lock(view)]).toEqual([view, expect.stringMatching(/^(locked|refused)$/)])
+    await admin.query('create or replace view replaced as select distinct id from item')
+    for (const view of ['grouped', 'computed', 'limited', 'lowest', 'nested', 'over_grouped', 'replaced'])
+      expect([view, await lock(view)]).toEqual([view, 'refused'])
   })
 
   it('sends no reset after calls that cannot run a program', async () => {

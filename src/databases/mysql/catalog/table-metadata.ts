@@ -30,8 +30,6 @@ export interface TableMetadata {
   readonly name: string
   /** The storage engine, or null for a view. The tables behind a view are not checked. */
   readonly engine: string | null
-  /** True for a view that certainly has no rows for FOR UPDATE to lock, because the server computes them in advance. */
-  readonly isMaterialized: boolean
   /** The columns by lowercase name. */
   readonly columns: ReadonlyMap<string, Column>
   /** The FLOAT columns of `select *` whose values the server prints with only six digits. */
@@ -63,10 +61,6 @@ export interface TableMetadata {
   /** The output of SHOW CREATE TABLE. Null for a view, or if the account may not read the definition. */
   readonly definition: string | null
 }
-
-/** With a join or a subquery, another part of the view may be locked. */
-const materializedViewQuery = (where: string): string => `select 1 from information_schema.views where ${where} and is_updatable = 'NO'
-  and view_definition rlike ' (group by|distinct|union) ' and view_definition not rlike ' join |[(]select '`
 
 /** The maximum number of cached tables per participant. Beyond this limit, the table that was loaded first is evicted. */
 const tablesMax = 1_000
@@ -125,7 +119,6 @@ export class TableMetadataCache {
     const found: TableMetadata = {
       name,
       engine: table['engine'] === null ? null : String(table['engine']),
-      isMaterialized: table['engine'] === null && (await query(materializedViewQuery(where))).length > 0,
       columns: described,
       floatColumns: columnRows
         .filter((row) => isLossyFloat(described.get(String(row['name']).toLowerCase())) && !/invisible/i.test(String(row['extra'])))

@@ -25,6 +25,8 @@ export async function findVariableList(query: QueryFunction, isMariadb: boolean)
 export const readVariableList = async (query: QueryFunction, list: string): Promise<string[]> =>
   (await query(`select variable_name as name ${list} and ${isNotOwn}`)).map(({ name }) => String(name))
 
+export const variableValuesQuery = (list: string): string => `select variable_name, hex(variable_value) ${list} order by 1`
+
 /** Returns the value that makes a variable most like a new one. After the literal NULL, MariaDB would keep its type. */
 export const unsetValue = (isMariadb: boolean): string => (isMariadb ? '@headrace_unset' : 'null')
 

@@ -11,6 +11,7 @@ import { isCatalogQuery } from '../../sql/table-schema.ts'
 import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { keySignatureOf, quoted, quotedTable, type TableMetadata } from '../catalog/table-metadata.ts'
 import { MetadataCheck, type MetadataCheckOptions } from '../catalog/metadata-check.ts'
+import { locksRowsOf } from '../catalog/view-locks.ts'
 import type { RunOptions, Connection } from '../../../connections/mysql/connection.ts'
 import { exemptFromSafeUpdates } from '../../../connections/mysql/safe-updates.ts'
 import { errno } from '../../../connections/mysql/errors.ts'
@@ -227,6 +228,15 @@ class MethodExecution implements StatementSender {
     return rows
   }
 
+  async #refuseUnlockedView(name: string): Promise<void> {
+    const options = { ...this.#run, shape: `looking up the view ${name}` }
+    if (await locksRowsOf(name, async (text) => rowsOf((await this.#connection.run(text, options))[0]), this.#options.quote)) return
+    throw new HeadraceError(
+      'statement-refused',
+      `MySQL '${this.name}' may not lock the rows of the view '${name}'. Pass lock: false, and lock the rows of its tables if you need to.`,
+    )
+  }
+
   /** Returns the rows whose `keyColumns` match one of the keys. */
   async select(
     name: string,
@@ -238,13 +248,7 @@ class MethodExecution implements StatementSender {
     const wanted = options.columns === undefined ? '*' : names.columns(options.columns)
     const from = `from ${names.table(name)} where (${names.columns(keyColumns)}) in`
     const table = await catalog.get(name, keyColumns, this.#connection, this.#run)
-    if (options.lock === true && table.isMaterialized) {
-      catalog.invalidate(name)
-      throw new HeadraceError(
-        'statement-refused',
-        `MySQL '${this.name}' cannot lock the rows of the view '${name}'. Pass lock: false, and lock the rows of its tables if you need to.`,
-      )
-    }
+    if (options.lock === true && table.engine === null) await this.#refuseUnlockedView(name)
     const columns = keyColumns.map((each) => catalog.columnOf(table, each))
     const literals = this.#keyLiterals(columns, keys)
     const lists = this.chunks(constantsOf(columns, literals).map((constant) => [constant])).map((chunk) => chunk.join(', '))

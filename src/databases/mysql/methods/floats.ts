@@ -7,6 +7,7 @@ import type { Connection, RunOptions } from '../../../connections/mysql/connecti
 import { execute, rowsOf, shortFloatsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row, SqlValue } from '../../contract.ts'
+import { variablesOf } from './session-variables.ts'
 
 /** The largest relative error of a number that is rounded to six significant digits. */
 const printedErrorMax = 5.1e-6
@@ -15,11 +16,13 @@ export const hasLossyFloats = (rows: Row[]): boolean => shortFloatsOf(rows).some
 
 /**
  * Runs the query again as a prepared statement, and copies the precise FLOAT values into `rows`. A value that has
- * changed between the two reads keeps its first, rounded value. The second run is rolled back, because a view's function may write.
+ * changed between the two reads keeps its first, rounded value. The second run is rolled back, because a view's
+ * function may write. No rollback restores a user variable, so this throws if the second run changes one.
  */
 export async function restoreFloatPrecision(rows: Row[], connection: Connection, text: string, options: RunOptions): Promise<void> {
   const needsSavepoint = !connection.state.readOnly
   if (needsSavepoint) await connection.run('savepoint headrace_reread', options)
+  const variables = await variablesOf(connection).readAssigned(connection, options)
   let rereadRows: Row[] = []
   try {
     rereadRows = rowsOf((await connection.run(text, { ...options, send: execute }))[0])
@@ -28,6 +31,11 @@ export async function restoreFloatPrecision(rows: Row[], connection: Connection,
     if (!HeadraceError.is(error) || error.code !== 'sql-failed') throw error
   }
   if (needsSavepoint) await connection.run('rollback to savepoint headrace_reread', options)
+  if (variables !== (await variablesOf(connection).readAssigned(connection, options)))
+    throw new HeadraceError(
+      'statement-refused',
+      'A read that changes a user variable cannot be repeated to get all digits of a FLOAT. Select the column as in weight + 0e0.',
+    )
   if (rereadRows.length !== rows.length) return
   for (const name of shortFloatsOf(rows)) {
     for (const [index, row] of (rows as Record<string, SqlValue>[]).entries()) {

@@ -11,7 +11,7 @@ import { type Connection, type ConnectionState, type RunOptions, runAll } from '
 import { rowsOf } from '../../../connections/mysql/results.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
 import { type ProgramFilter, readProgramBodies, readProgramFilter } from '../catalog/stored-programs.ts'
-import { clearingStatements, findVariableList, readVariableList, unsetValue } from '../catalog/variable-list.ts'
+import { clearingStatements, findVariableList, readVariableList, unsetValue, variableValuesQuery } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 import { mayCallRoutine } from './raw-sql.ts'
 import { assignedBy, variableNamed, variablesIn } from './user-variables.ts'
@@ -87,6 +87,14 @@ export class SessionVariables {
     const isUnset = String(rowsOf((await runAll(connection, statements, this.#multiStatements, options))[1])[0]?.['is_unset'])
     for (const [index, [name, copy]] of copies.entries())
       this.#originals.set(name, isUnset[index] === 'y' ? unsetValue(this.#programs.isMariadb) : copy)
+  }
+
+  /** Returns a text that changes with the variables that a stored program may assign. */
+  async readAssigned(connection: Connection, options: RunOptions): Promise<string> {
+    const { list, variables } = this.#programs
+    if (this.assigner === null || (list === null && variables.length === 0)) return ''
+    const text = list === null ? `select ${variables.map((name) => `hex(${name})`).join()}` : variableValuesQuery(list)
+    return JSON.stringify(rowsOf((await connection.run(text, { ...options, shape: 'the values of user variables' }))[0]))
   }
 
   needsReset(scope: object): boolean {
