@@ -210,6 +210,8 @@ export interface BatchRecord {
    */
   readonly setAside?: readonly SetAsideEvent[] | undefined
   readonly followUps?: FollowUpChanges | undefined
+  /** True if the handlers of several commands have run. A home may then refuse the commit, so that the batch is split. */
+  readonly isShared?: boolean | undefined
 }
 
 export interface Committed {

@@ -43,7 +43,8 @@ import { withPlainTimes } from './catalog/time-defaults.ts'
 import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
-import { readHasEffectsSql, type TriggerSummary } from './scopes/trigger-summary.ts'
+import type { TriggerSummary } from './scopes/trigger-summary.ts'
+import { hasWrittenPart, temporaryTablesGuard } from './scopes/written-tables.ts'
 import {
   restoreZoneSql,
   sessionSettingsSql,
@@ -93,23 +94,6 @@ export interface BranchContext {
 const settingsAtOnce: PipelineStatement = { text: transactionSettingsQuery, values: [], cacheable: true, rows: true }
 const settingsOneByOne = transactionSettings.map(uncachedPart)
 
-/**
- * Tells whether the transaction may have written, from the locks that it holds. Its transaction id cannot tell, because a row
- * lock assigns one too. Some effects leave no write lock, so a read also counts if a policy has effects, or if a view may run
- * a volatile function. The lock on a dropped table has no row in `pg_class`.
- */
-const hasWrittenPart: PipelineStatement = {
-  text: String.raw`select exists (select from pg_locks left join pg_class c on c.oid = relation
-    where pid = pg_backend_pid() and locktype = 'relation' and case
-      when mode not in ('AccessShareLock', 'RowShareLock', 'SIReadLock') then coalesce(relname, '') !~ '^headrace_epoch'
-      when relrowsecurity then ${readHasEffectsSql}
-      when relkind = 'v' and c.oid >= 16384 then exists (select from pg_rewrite, regexp_matches(ev_action::text, ':(?:op)?funcid (\d+)', 'g') as id
-        where ev_class = c.oid and (select provolatile = 'v' or provolatile = 's' and p.oid >= 16384 from pg_proc p where p.oid = id[1]::oid)) end) as has_written`,
-  values: [],
-  cacheable: true,
-  rows: true,
-}
-
 const noop = (): void => {}
 
 export class PostgresBranch implements Branch {
@@ -146,6 +130,7 @@ export class PostgresBranch implements Branch {
   #pipelined: PipelinedCalls | null = null
   /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
+  #finalChecks: readonly PipelineStatement[] = []
   readonly #scope: CommandScope
   readonly #triggers: TriggerSummary
   readonly #catalogConnections: Connections | null
@@ -348,6 +333,11 @@ export class PostgresBranch implements Branch {
     }
   }
 
+  /** Makes the commit fail if the transaction has written a temporary table. PREPARE TRANSACTION always refuses those. */
+  refuseTemporaryTables(): void {
+    this.#finalChecks = [temporaryTablesGuard]
+  }
+
   async savepoint(): Promise<void> {
     // Savepoints do not nest, so release the previous savepoint before setting a new one.
     await this.#control([...(this.#hasSavepoint ? ['release savepoint headrace'] : []), 'savepoint headrace'], true)
@@ -424,7 +414,7 @@ export class PostgresBranch implements Branch {
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
       const opening = this.#takePreamble()
-      const preamble = [...opening, ...(pipelined?.parts ?? []), ...lastScope, ...guards, syncCommitPart]
+      const preamble = [...opening, ...(pipelined?.parts ?? []), ...lastScope, ...guards, ...this.#finalChecks, syncCommitPart]
       const results = await this.#sendMessage([...preamble, ...qualified], action)
       const command = results.at(-1)?.command
       // In a failed transaction, COMMIT and PREPARE TRANSACTION both return without an error, but with the command tag ROLLBACK.

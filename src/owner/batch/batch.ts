@@ -152,7 +152,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const commitStartedAt = performance.now()
     const attempt = { results, outcomes, parked: [...parked.values()], retryDecisions }
     const followUps = context.followUps.prepare(effectsOf(plan, attempt))
-    const record = recordOf(context.backlog.position, plan, attempt, followUps?.changes)
+    const record = recordOf(context.backlog.position, plan, attempt, followUps?.changes, fresh.length > 1)
     // Do not advance the log's read position yet past a command whose id already had an outcome. It may be a different command
     // that wrongly reuses the id, and that is detected only later, when its caller gets the reply.
     const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
@@ -336,6 +336,7 @@ function recordOf(
   { clearsSuspects = false }: BatchPlan,
   { results, outcomes, parked, retryDecisions }: AttemptResults,
   followUps: BatchRecord['followUps'],
+  isShared: boolean,
 ): BatchRecord {
   const done: number[] = []
   for (const decided of [results.outcomes, outcomes])
@@ -350,6 +351,7 @@ function recordOf(
     dead: retryDecisions.flatMap(({ deadLetter }) => (deadLetter === null ? [] : [deadLetter])),
     events: results.sent.events(),
     followUps,
+    isShared,
     stale: results.invalidated.size === 0 ? [] : [...results.invalidated],
   }
 }

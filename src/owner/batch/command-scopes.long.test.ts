@@ -279,6 +279,22 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     return app.query(outer, null)
   }
 
+  it.each([
+    ['run', 'if not exists line (cents int) on commit drop'],
+    ['run', 'line (cents int) on commit drop'],
+    ['tables', 'if not exists line (cents int) on commit delete rows'],
+    ['save', 'if not exists line (cents int, id int primary key default 1) on commit delete rows'],
+  ] as const)('keeps the rows of a temporary table from the next command (%s, %s)', async (form, definition) => {
+    const schema = `create table invoice (id int primary key, total int);
+      create function add_up() returns trigger language plpgsql as $$ begin
+        create temporary table ${definition}; insert into line values (new.id); select sum(cents) into new.total from line; return new;
+      end $$;
+      create trigger add_up before insert on invoice for each row execute function add_up()`
+    const { batch, read } = await openShop(await open(schema), { tableNames: ['invoice'] })
+    expect(await batch(form, ...[1, 10, 100].map((id): Steps => [['invoice', { id }]]))).toEqual([null, null, null])
+    expect(await read("select string_agg(total::text, ' ' order by id) from invoice")).toBe('1 10 100')
+  })
+
   it('keeps a setting that a view makes from the next query', async () => {
     const shop = await open(`${functions}; create view login as select set_tenant('ann')`)
     expect(await load(shop, (shop, nested) => lastValue(shop, ['select * from login']).then(nested))).toBe('')
