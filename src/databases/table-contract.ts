@@ -47,6 +47,8 @@ export interface ColumnSchema {
   store(value: SqlValue): Predicted
   /** The value that the column gets when a row is inserted without it. */
   readonly defaultValue: Predicted
+  /** The sequences that the default may advance, in lower case and without their schemas. */
+  readonly sequences: readonly string[]
   /** True if the database may set the column in any write, as it does for a generated column. */
   readonly isComputed: boolean
   /** True if only a new row can get a value for the column, as with `generated always as identity`. An update ignores the value. */
@@ -133,6 +135,8 @@ export interface TableSchema {
   readonly changesSettings?: boolean
   /** True if a policy may write or change a setting. Commands then cannot share their reads. */
   readonly readHasEffects?: boolean
+  /** True if a write may read the session's last generated id, as with `currval`. Commands then cannot share their writes or ids. */
+  readonly readsLastId?: boolean
   /** False if the account may not lock the table's rows. */
   readonly isLockable?: boolean
   /** Set if an upsert that changes no column locks its row only with the option `locksRows`. False if that option may fail. */
@@ -144,7 +148,7 @@ export interface TableSchema {
   readonly sequences: ReadonlyMap<string, string> | null
   /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
   readonly autoIncrement?: string | undefined
-  /** True if a rule, ON CONFLICT or RAISE(IGNORE) may skip a write, or turn it into another one. `triggersSet` does not cover that. */
+  /** True if a rule, a policy, a trigger or ON CONFLICT may skip, hide or replace a write. `triggersSet` does not cover that. */
   readonly rewritesWrites?: boolean
 }
 

@@ -11,6 +11,8 @@ export interface ColumnMetadata {
   readonly defaultSql: string | null
   readonly isComputed: boolean
   readonly isInsertOnly?: boolean
+  /** The qualified name of the column's sequence, which an identity column's default does not show. */
+  readonly sequence?: string | null
 }
 
 /**
@@ -31,7 +33,7 @@ export function columnSchemasOf(
   const isRelated = mentionedIn(relations)
   const hasComputedRelation = metadata.some(({ name, isComputed }) => isComputed && isRelated(name))
   return new Map(
-    metadata.map(({ name, type, isNotNull, defaultSql, isComputed, isInsertOnly = false }) => {
+    metadata.map(({ name, type, isNotNull, defaultSql, isComputed, isInsertOnly = false, sequence }) => {
       const refusesNegative = isKnown(name) && nonNegative.includes(name)
       const store = (value: SqlValue): Predicted => {
         if (value === null) return isNotNull ? unknown : null
@@ -44,6 +46,7 @@ export function columnSchemasOf(
         type,
         store,
         defaultValue: constant === unknown ? unknown : store(constant),
+        sequences: sequencesIn(defaultSql ?? '', sequence ?? null),
         isComputed,
         isInsertOnly,
         isChecked: isComputed || isInsertOnly || isChecked(name),
@@ -53,6 +56,17 @@ export function columnSchemasOf(
     }),
   )
 }
+
+function sequencesIn(defaultSql: string, own: string | null): string[] {
+  const called = Array.from(defaultSql.matchAll(/\bnextval\(+(.*?)(?:::|\))/gi), ([, name = '']) => name)
+  return (own === null ? called : [own, ...called]).map((name) => withoutQuotes(name).replace(/.*\./, '').toLowerCase())
+}
+
+/** See `TableSchema.readsLastId`. */
+export const readsLastId = (metadata: readonly Pick<ColumnMetadata, 'defaultSql'>[], checks: readonly string[]): boolean =>
+  [...metadata.map(({ defaultSql }) => defaultSql ?? ''), ...checks].some((sql) =>
+    /\b(?:currval|lastval|last_insert_(?:row)?id|(?:total_)?changes|row_count)\W*\(/i.test(sql),
+  )
 
 /** Returns a function that tells whether one of the SQL texts may refer to a column. */
 export function mentionedIn(texts: readonly string[]): (column: string) => boolean {
@@ -72,8 +86,7 @@ function constantOf(sql: string | null, type: ValueType): Predicted {
   if (/^(true|false)$/i.test(sql)) return sql.toLowerCase() === 'true'
   if (/^(0|-?[1-9]\d{0,8})$/.test(sql)) return Number(sql)
   if (/^-?\d+\.\d+$/.test(sql) && type.arithmetic !== undefined) return sql
-  // A cast from `bpchar` drops trailing spaces, and a cast from a floating-point type rounds.
-  return /^'([^'\\]*)'(?:::(?!bpchar|real|double)[\w ".]+)?$/.exec(sql)?.[1] ?? unknown
+  return /^'([^'\\]*)'$/.exec(sql)?.[1] ?? unknown
 }
 
 /** Runs a read of Headrace's own, whose text is built at run time. */

@@ -48,8 +48,8 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   let layout: BoundTables | undefined
   try {
     layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
-    if (layout.readFallback !== null && !isAlone(first)) {
-      for (const { entry } of commands) attempt.runsAlone.set(entry.command, layout.readFallback)
+    if (layout.unbatchedFallback !== null && !isAlone(first)) {
+      for (const { entry } of commands) attempt.runsAlone.set(entry.command, layout.unbatchedFallback)
       return requeue(attempt, [commands])
     }
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)

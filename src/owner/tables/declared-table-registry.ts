@@ -16,6 +16,7 @@ import {
 import type { Batch } from '../../home/contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { InsertTimes } from './insert-times.ts'
@@ -49,6 +50,8 @@ export interface BoundTable {
   indexWriteFallback: Fallback | null
   /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
   readonly links: ForeignKeyLink[]
+  /** The columns whose default advances a sequence that another of these tables uses too. */
+  readonly sharedSequenceColumns: string[]
   readonly insertTimes: InsertTimes
 }
 
@@ -74,8 +77,8 @@ export class BoundTables {
   readonly hasGuardedTimes: boolean
   /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
-  /** Set if the commands cannot be batched, because one of the tables has a policy that may write or change a setting. */
-  readonly readFallback: Fallback | null
+  /** Set if one of the tables keeps the commands from being batched at all. */
+  readonly unbatchedFallback: Fallback | null
   readonly #tables: readonly BoundTable[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
@@ -86,9 +89,7 @@ export class BoundTables {
     this.triggerMayTakeId =
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)
-    const name = tables.find(({ schema }) => schema.readHasEffects === true)?.schema.name
-    this.readFallback =
-      name === undefined ? null : { reason: 'side-effects', table: name, detail: 'has a policy that may write or change a setting' }
+    this.unbatchedFallback = unbatchedFallbackOf(tables)
     this.#tables = tables
     this.#bindings = bindings
   }
@@ -153,6 +154,15 @@ export class BoundTables {
   }
 }
 
+function unbatchedFallbackOf(tables: readonly BoundTable[]): Fallback | null {
+  for (const { schema, isWritable } of tables) {
+    const fallback = (detail: string): Fallback => ({ reason: 'side-effects', table: schema.name, detail })
+    if (schema.readHasEffects === true) return fallback('has a policy that may write or change a setting')
+    if (schema.readsLastId === true && isWritable) return fallback('has a default or a function that may read the last generated id')
+  }
+  return null
+}
+
 interface DescribedTable extends Pick<BoundTable, 'database' | 'catalog' | 'schema' | 'insertTimes'> {
   readonly declared: DeclaredTable
 }
@@ -192,6 +202,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
       }
     }
     linkForeignKeys(tables)
+    linkSequences(tables)
   }
   return bound
 }
@@ -231,6 +242,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     relatedWriteFallback: null,
     indexWriteFallback: null,
     links: [],
+    sharedSequenceColumns: [],
     insertTimes,
   }
 }
@@ -246,6 +258,20 @@ function linkForeignKeys(tables: readonly BoundTable[]): void {
         if (!`.${parent.schema.name.toLowerCase()}`.endsWith(`.${name.toLowerCase()}`)) continue
         const found: ForeignKeyLink = { child, columns, parent, parentColumns: parentColumns ?? parent.schema.primaryKey }
         for (const table of new Set([child, parent])) table.links.push(found)
+      }
+    }
+  }
+}
+
+function linkSequences(tables: readonly BoundTable[]): void {
+  const firstUsers = new Map<string, [BoundTable, string]>()
+  for (const table of tables) {
+    for (const { name, sequences } of table.schema.columns.values()) {
+      for (const sequence of sequences) {
+        const [first, column] = entryOf(firstUsers, sequence, (): [BoundTable, string] => [table, name])
+        if (first === table) continue
+        first.sharedSequenceColumns.push(column)
+        table.sharedSequenceColumns.push(name)
       }
     }
   }

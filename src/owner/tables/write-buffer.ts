@@ -127,6 +127,8 @@ class StatementPlan {
    * be moved before that statement.
    */
   #barrier = -1
+  /** The index of the last statement that takes numbers from a sequence of several tables. */
+  #numbered = -1
 
   add(write: Write): void {
     const { shape, values, id } = write
@@ -138,6 +140,8 @@ class StatementPlan {
     const mayShare = hidden?.mayShare(write) ?? shape.method === 'delete'
     let after = Math.max(this.#mustFollow(write, index, mayShare), hidden?.mustFollow(write, mayShare ? index : null) ?? -1)
     for (const reference of references) after = Math.max(after, reference.other.of(reference.id))
+    const isNumbered = shape.createsRows && shape.table.sharedSequenceColumns.some((name) => values[name] === undefined)
+    if (isNumbered && index !== this.#numbered) after = Math.max(after, this.#numbered)
     if (index <= after) {
       index = this.statements.push({ shape, rows: [] }) - 1
       this.#lastOfShape.set(shape, index)
@@ -149,6 +153,7 @@ class StatementPlan {
     if (shape.createsRows) use.created = index
     if (shape.isRelated) use.related = index
     if (isBarrier(shape)) this.#barrier = index
+    if (isNumbered) this.#numbered = index
     for (const reference of references) reference.own.note(reference.id, index)
   }
 

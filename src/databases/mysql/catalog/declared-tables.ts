@@ -5,7 +5,7 @@
  */
 import type { Row } from '../../contract.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
-import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
+import { runQuery, columnSchemasOf, readsLastId, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { selectAndCheckMarks } from '../system-tables/id-marks.ts'
@@ -126,6 +126,7 @@ export const tableCatalog: TableCatalog = {
         (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),
       ),
       sequences: null,
+      readsLastId: readsLastId(columnMetadata, checks),
       autoIncrement: columnMetadata.find((_, index) => /auto_increment/i.test(textOf(columns[index]?.['extra'])))?.name,
     }
   },

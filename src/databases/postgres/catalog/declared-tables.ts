@@ -4,7 +4,7 @@
  */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { runQuery, columnSchemasOf } from '../../sql/table-schema.ts'
+import { runQuery, columnSchemasOf, readsLastId } from '../../sql/table-schema.ts'
 import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
 import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
@@ -80,9 +80,25 @@ const baseTypeOfDomain = `(with recursive base (id, modifier, depth) as (select 
   union all select y.typbasetype, y.typtypmod, depth + 1 from base join pg_type y on y.oid = id and y.typtype = 'd')
   select format_type(id, modifier) from base order by depth desc limit 1)`
 
-/** The bits of `pg_trigger.tgtype` that identify a statement-level UPDATE trigger. */
-const updateTrigger = 16
-const rowOrUpdateTrigger = 17
+/** The bits of `pg_trigger.tgtype`. */
+const [perRow, before, onInsert, onDelete, onUpdate] = [1, 2, 4, 8, 16]
+
+/** True if a trigger of the table `t` may return null, which skips the write. NEW is null in a delete, and OLD in an insert. */
+const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid
+  where tgrelid = any(oids) and tgtype & ${perRow | before} = ${perRow | before} and case (select lanname from pg_language where oid = f.prolang)
+    when 'plpgsql' then tgtype & ${onInsert | onUpdate} <> 0 and prosrc ~* '\mreturn\M(?!\s+new\s*;)'
+      or tgtype & ${onDelete} <> 0 and prosrc ~* '\mreturn\M(?!\s+old\s*;)'
+    else f.oid >= 16384 and prosrc <> 'moddatetime' end)`
+
+/** True if the policies of the table `t` may skip the write of a visible row, or hide a written row. */
+const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
+  and (polcmd <> '*' or polwithcheck is not null and pg_get_expr(polwithcheck, polrelid) is distinct from pg_get_expr(polqual, polrelid)))`
+
+/** True if a function that a write to the table `t` runs may read the session's last generated id. */
+const functionReadsLastId = `exists (select from pg_proc p where p.oid = any(array(select oid from pg_proc where oid >= 16384))
+  and (prosrc ~* 'currval|lastval' or to_jsonb(p) ->> 'prosqlbody' like any(array(
+    select '%:funcid ' || oid || ' %' from pg_proc where proname in ('currval', 'lastval'))))
+  and (${writesOtherRows} or p.oid in (select tgfoid from pg_trigger where tgrelid = any(oids))))`
 
 const describeStart = `select json_build_object(
   'identity'`
@@ -125,7 +141,7 @@ const describeQuery = (
     from pg_constraint join pg_class p on p.oid = any(confrelid || array(select relid::oid from pg_partition_ancestors(confrelid)))
     where conrelid = any(oids) and contype = 'f'),
   'upsertMayLock', has_table_privilege(t.oid, 'update') and not relrowsecurity
-    and not exists (select from pg_trigger where tgrelid = t.oid and tgtype & ${rowOrUpdateTrigger} = ${updateTrigger})
+    and not exists (select from pg_trigger where tgrelid = t.oid and tgtype & ${perRow | onUpdate} = ${onUpdate})
     and (not exists (select from pg_publication) or relkind = 'r' and not relispartition and relreplident in ('d', 'f')
       and exists (select from pg_index where indrelid = t.oid and indisprimary and indimmediate)
       and not exists (select from pg_publication_rel r where prrelid = t.oid and coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') is not null)),
@@ -137,7 +153,8 @@ const describeQuery = (
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'changesSettings', ${writeChangesSettings},
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
-  'rewritesWrites', relhasrules and relkind <> 'v',
+  'rewritesWrites', relhasrules and relkind <> 'v', 'skipsWrites', ${triggerMaySkip} or ${policyMaySkip},
+  'readsLastId', ${functionReadsLastId},
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
@@ -161,6 +178,8 @@ interface TableDescription {
   readonly changesSettings?: boolean
   readonly readHasEffects?: boolean | null
   readonly rewritesWrites: boolean
+  readonly skipsWrites: boolean
+  readonly readsLastId: boolean
   readonly hasRowSecurity: boolean
   readonly hidesRows: boolean
   readonly readsOtherRows: boolean
@@ -213,13 +232,15 @@ export const tableCatalog: TableCatalog = {
       descendants,
       changesSettings: table.changesSettings === true,
       readHasEffects: table.readHasEffects === true,
-      rewritesWrites: table.rewritesWrites,
+      readsLastId: table.readsLastId || readsLastId(columns, checks),
+      rewritesWrites: table.rewritesWrites || table.skipsWrites,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,
       readsOtherRows: table.readsOtherRows,
       columns: columnSchemasOf(
         columns.map((column) => ({
           ...column,
+          defaultSql: withoutPlainCast(column),
           type: typeInTable(valueTypeOf(column), table),
           isInsertOnly: column.defaultSql === alwaysIdentity,
         })),
@@ -280,6 +301,13 @@ export const tableCatalog: TableCatalog = {
       )
     return rows.map(({ id }) => BigInt(id as number))
   },
+}
+
+/** Removes the type from a literal default. Another type than the column's may change the value, as `inet` does in a text column. */
+function withoutPlainCast({ defaultSql, type }: TableDescription['columns'][number]): string | null {
+  const [, value, cast = ''] = /^('[^']*')::(.*)$/.exec(defaultSql ?? '') ?? []
+  const isPlain = cast === type.replace(/\([\d,]*\)/, '') || /^(text|character varying|integer|bigint|numeric)$/.test(cast)
+  return value !== undefined && isPlain ? value : defaultSql
 }
 
 function typeInTable(type: ValueType, { hasInheritors, isUtf8 }: TableDescription): ValueType {

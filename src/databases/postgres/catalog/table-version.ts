@@ -18,11 +18,17 @@ const ownVersion = (oid: string): string => `concat_ws(' ', ${oid}::oid, (select
 
 const enumsOf = (oid: string): string => `enumtypid = any(array(select atttypid from pg_attribute where attrelid = ${oid}))`
 
-/** Includes the domains on which a column's domain is based. */
-const domainsOf = (oid: string): string => `array(with recursive used (id, base) as (
-  select y.oid, y.typbasetype from pg_attribute join pg_type y on y.oid = atttypid where attrelid = ${oid} and y.typtype = 'd'
-  union select y.oid, y.typbasetype from used, lateral (select oid, typbasetype from pg_type where oid = base and typtype = 'd' offset 0) as y)
-  select id from used)`
+/**
+ * Builds an array with the domains that a write to the table may check, and the composite types that may get a domain later. It
+ * follows each object to the types that it uses, and to its parts, such as constraints, defaults and policies.
+ */
+const domainsOf = (oid: string): string => `array(with recursive used (class, id) as (
+  select 'pg_class'::regclass::oid, ${oid}::oid
+  union select next.* from used, lateral (
+    select refclassid, refobjid from pg_depend where classid = class and objid = id and refclassid = 'pg_type'::regclass
+    union all select classid, objid from pg_depend where refclassid = class and refobjid = id and deptype = 'a' and classid <> 'pg_class'::regclass
+    union all select 'pg_class'::regclass, typrelid from pg_type where class = tableoid and oid = id and typrelid <> 0) as next)
+  select id from used where class = 'pg_type'::regclass and (select typtype in ('d', 'c') from pg_type where oid = id))`
 
 /** Without the first condition, the planner expects most constraints to match, and reads all of them. */
 const isDomainConstraint = (oid: string): string => `contypid > 0 and contypid = any(${domainsOf(oid)})`

@@ -4,7 +4,7 @@
  */
 import { isDate } from '../../../std/date.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
-import { runQuery, columnSchemasOf, tableChangedError } from '../../sql/table-schema.ts'
+import { runQuery, columnSchemasOf, readsLastId, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
@@ -90,6 +90,7 @@ export const tableCatalog: TableCatalog = {
         sqlOf('trigger').length > 0,
       ),
       sequences: null,
+      readsLastId: readsLastId(columnMetadata, checks),
       rewritesWrites: resolvesConflicts(definitions) || sqlOf('trigger').some((sql) => raiseIgnore.test(sql)),
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
