@@ -190,7 +190,9 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       create view limited as select * from item limit 1; create view lowest as select min(id) as id from item;
       create view nested as select id from grouped join computed using (id); create view over_grouped as select * from grouped;
       create view counting as select id, (select count(*) from plain where plain.id = item.id) as n from item;
-      create view over_counting as select * from counting;
+      create view over_counting as select * from counting; create view beside as select grouped.* from grouped join item using (id);
+      create view shared as with a as (select * from item) select * from a; create view derived as select * from (select * from item) as a;
+      create view over_derived as select id from item join derived using (id);
       create view joined as select item.id from item left join plain using (id); create view replaced as select * from item`)
     const lock = async (view: string): Promise<unknown> => {
       const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
@@ -210,7 +212,19 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     for (const view of ['counting', 'over_counting'])
       expect([view, await lock(view)]).toEqual([view, expect.stringMatching(/^(locked|refused)$/)])
     await admin.query('create or replace view replaced as select distinct id from item')
-    for (const view of ['grouped', 'computed', 'limited', 'lowest', 'nested', 'over_grouped', 'replaced'])
+    for (const view of [
+      'grouped',
+      'computed',
+      'limited',
+      'lowest',
+      'nested',
+      'over_grouped',
+      'replaced',
+      'beside',
+      'shared',
+      'derived',
+      'over_derived',
+    ])
       expect([view, await lock(view)]).toEqual([view, 'refused'])
   })
 

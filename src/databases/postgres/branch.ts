@@ -40,6 +40,8 @@ import {
 } from './system-tables/statements.ts'
 import { mergeRowResults } from './methods/partial-indexes.ts'
 import { withPlainTimes } from './catalog/time-defaults.ts'
+import { locksRowsOf } from './catalog/view-locks.ts'
+import { unlockedViewError } from '../sql/validate-sql-input.ts'
 import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
@@ -93,6 +95,9 @@ export interface BranchContext {
 
 const settingsAtOnce: PipelineStatement = { text: transactionSettingsQuery, values: [], cacheable: true, rows: true }
 const settingsOneByOne = transactionSettings.map(uncachedPart)
+
+const isLockingRead = (call: MethodCall): boolean =>
+  (call.method === 'selectIn' || call.method === 'selectKeys') && call.options.lock === true
 
 const noop = (): void => {}
 
@@ -513,7 +518,10 @@ export class PostgresBranch implements Branch {
         // Under another search path, the name may mean a table with other defaults.
         const sent = this.#scope.hasOtherPath && !table.includes('.') ? withPlainTimes(call) : call
         const columns = 'rows' in sent ? Object.keys(sent.rows[0] ?? {}) : [sent.column]
-        const types = await this.#currentCatalog.get(this.#methods.names.table(table), columns, this.#connection, this.#deadlineMs)
+        const name = this.#methods.names.table(table)
+        const types = await this.#currentCatalog.get(name, columns, this.#connection, this.#deadlineMs)
+        if (types.isView && isLockingRead(call) && !(await locksRowsOf(name, this.#connection, this.#deadlineMs)))
+          throw unlockedViewError(table, this.participant)
         return this.#methods.statement(sent, types)
       },
       call,

@@ -44,6 +44,18 @@ describe.skipIf(missing !== null)(`values on PostgreSQL${missing === null ? '' :
     expect(await rowsOf('select * from account order by id')).toEqual(Object.entries({ ann: 90, bob: 0, cy: 1 }))
   })
 
+  it('refuses to lock a view whose rows the server would leave unlocked', async () => {
+    const { committed, refusal } = await open(`create table account (id int primary key); insert into account values (1);
+      create function accounts() returns setof account language sql stable as 'table account';
+      create view plain as select * from (table account) as a, unnest('{1}'::int[]); create view called as select * from accounts();
+      create view shared as with a as (table account) table a; create view doubled as table account union all table account;
+      create view nested as table doubled`)
+    expect(await committed((shop) => shop.selectIn('plain', 'id', [1]))).toHaveLength(1)
+    expect(await committed((shop) => shop.selectIn('nested', 'id', [1], { lock: false }))).toHaveLength(2)
+    for (const view of ['called', 'shared', 'doubled', 'nested'])
+      expect(await refusal((shop) => shop.selectIn(view, 'id', [1]))).toContain('Pass lock: false')
+  })
+
   it('treats keys as equal if their domain rounds them to the same value', async () => {
     const { committed, rowsOf } = await open('create domain price as numeric(9, 1); create table account (id price primary key, cents int)')
     await committed(book(amounts(['1.01', 1], ['1.02', 2])))

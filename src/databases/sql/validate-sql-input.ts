@@ -98,6 +98,13 @@ export function statementRefusedError(word: string, database: string): HeadraceE
   )
 }
 
+/** Creates the error for a locking read of a view, if the server would return some of its rows without a lock. */
+export const unlockedViewError = (view: string, database: string): HeadraceError =>
+  new HeadraceError(
+    'statement-refused',
+    `The database '${database}' may not lock the rows of the view '${view}'. Pass lock: false, and lock the rows of its tables if you need to.`,
+  )
+
 /** Returns the column names of the rows. Throws 'sql-failed' unless all rows have the same columns. */
 export function columnsOf(rows: readonly Row[], table: string, database: string): string[] {
   const columns = Object.keys(rows[0] ?? {})

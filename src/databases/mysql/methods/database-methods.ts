@@ -8,7 +8,7 @@ import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall,
 import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { positionsOf } from '../../sql/returning.ts'
 import { isCatalogQuery } from '../../sql/table-schema.ts'
-import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
+import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter, unlockedViewError } from '../../sql/validate-sql-input.ts'
 import { keySignatureOf, quoted, quotedTable, type TableMetadata } from '../catalog/table-metadata.ts'
 import { MetadataCheck, type MetadataCheckOptions } from '../catalog/metadata-check.ts'
 import { locksRowsOf } from '../catalog/view-locks.ts'
@@ -230,11 +230,8 @@ class MethodExecution implements StatementSender {
 
   async #refuseUnlockedView(name: string): Promise<void> {
     const options = { ...this.#run, shape: `looking up the view ${name}` }
-    if (await locksRowsOf(name, async (text) => rowsOf((await this.#connection.run(text, options))[0]), this.#options.quote)) return
-    throw new HeadraceError(
-      'statement-refused',
-      `MySQL '${this.name}' may not lock the rows of the view '${name}'. Pass lock: false, and lock the rows of its tables if you need to.`,
-    )
+    const query = async (text: string): Promise<Row[]> => rowsOf((await this.#connection.run(text, options))[0])
+    if (!(await locksRowsOf(name, query, this.#options.quote))) throw unlockedViewError(name, this.name)
   }
 
   /** Returns the rows whose `keyColumns` match one of the keys. */

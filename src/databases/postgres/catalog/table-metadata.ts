@@ -78,6 +78,7 @@ export interface TableMetadata {
   readonly primaryKeyChecksum: string
   /** True if the table has partitions or inheritance children, or has had them. */
   readonly hasChildren: boolean
+  readonly isView: boolean
   /** The decimal separator of the server's `lc_monetary`. Present only if the table has a `money` column. */
   readonly moneySeparator?: string
 }
@@ -117,6 +118,7 @@ const constraintsQuery = `with tables as (select ${familyOf('to_regclass($1)')} 
     'uniqueIndexes', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisunique),
     'foreignKeys', array(select split_part(pg_get_constraintdef(oid), ' REFERENCES ', 1) from pg_constraint where conrelid = any(oids) and contype = 'f'),
     'exclusions', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisexclusion),
+    'isView', exists (select from pg_class where oid = any(oids) and relkind = 'v'),
     'seesEveryUpdate', exists (select from pg_class where oid = any(oids) and (relhasrules or relkind = 'f'))
       or exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal and tgtype & 16 <> 0)) from tables`
 
@@ -218,7 +220,7 @@ const parsed = <T>(json: Row[string] | undefined, otherwise: T): T => (typeof js
 
 function metadataOf(rows: readonly Row[]): TableMetadata {
   const { unique_keys, constraints, checksum, primary_key_checksum, has_children } = rows[0] ?? {}
-  const texts = parsed<ConstraintTexts & { readonly seesEveryUpdate?: boolean }>(constraints, {})
+  const texts = parsed<ConstraintTexts & { readonly seesEveryUpdate?: boolean; readonly isView?: boolean }>(constraints, {})
   const columns = rows.map(({ name, domain_checks, is_generated, otherwise }) => ({
     name: String(name),
     domainChecks: parsed<string[]>(domain_checks, []),
@@ -232,6 +234,7 @@ function metadataOf(rows: readonly Row[]): TableMetadata {
     checksum: String(checksum ?? 0),
     primaryKeyChecksum: String(primary_key_checksum ?? 0),
     hasChildren: has_children === true,
+    isView: texts.isView === true,
   }
 }
 
