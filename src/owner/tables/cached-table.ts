@@ -12,7 +12,7 @@ import { groupBy } from '../../std/collections/group-by.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, idOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { sortByKey } from './key-order.ts'
-import { hasUnknown, type Lookup, type LookupResult, matchIdOf, statementOf, textOf } from './lookups.ts'
+import { hasUnknown, type Lookup, type LookupResult, matchIdOf, sortReservations, statementOf, textOf } from './lookups.ts'
 import type { Write } from './row-writes.ts'
 import { findRowsMax } from './table-handle.ts'
 
@@ -33,7 +33,7 @@ export class CachedTable {
    * to the table clears them.
    */
   readonly verbatim = new Map<string, { readonly found: StoredResult; readonly readAt: number }>()
-  /** The row id that was reserved for each `nextId` call of a handler, keyed by the call's `Lookup.id`. */
+  /** The row id that was reserved for each `nextId` call of a handler, keyed by the call's `Lookup.id`, in the order of the commands. */
   readonly ids = new Map<string, SqlValue>()
   requested: Lookup[] = []
   /**
@@ -89,6 +89,17 @@ export class CachedTable {
     if (!createsRows || (method === 'upsert' && this.rows.get(id) !== null)) return
     // No other transaction can have held a lock on a new row.
     this.#lockedAt.set(id, this.#deletedUnread.has(id) ? wave : 0)
+  }
+
+  /**
+   * Stores new ids for these calls of `nextId`. Ids must rise in the order of the commands. So if a command reserves late, it takes
+   * the id of the next command, which takes that of its successor. Those commands have not been validated yet, and run again.
+   */
+  addIds(calls: readonly string[], ids: readonly SqlValue[]): void {
+    const allCalls = sortReservations([...this.ids.keys(), ...calls])
+    const allIds = [...this.ids.values(), ...ids]
+    this.ids.clear()
+    for (const [index, call] of allCalls.entries()) this.ids.set(call, allIds[index] as SqlValue)
   }
 
   put(id: string, row: PredictedRow | null): void {

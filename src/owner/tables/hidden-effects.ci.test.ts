@@ -30,6 +30,27 @@ it('gives each command its own last id on SQLite', async () => {
 })
 
 const noMariadb = serverMissing('mariadb')
+
+it.for([
+  ['sqlite', 'integer', 'after insert on line begin update line set n = last_insert_rowid() where buyer = new.buyer; end'],
+  ['mariadb', 'integer auto_increment', 'before insert on line for each row set new.n = last_insert_id()'],
+] as const)("gives a trigger its own command's last id on %s", { timeout: 60_000 }, async ([engine, key, trigger], context) => {
+  context.skip(engine === 'mariadb' && noMariadb !== null, noMariadb ?? '')
+  const { handle, runExternal } = await openDatabase(
+    engine,
+    `create table cart (id ${key} primary key, buyer text); create table visit (id ${key} primary key, buyer text);
+    create table line (buyer varchar(9) primary key, n int) ${engine === 'sqlite' ? 'without rowid' : ''}; create trigger link ${trigger}`,
+  )
+  const shop = await startSteps({ cart: table(handle, 'cart'), visit: table(handle, 'visit'), line: table(handle, 'line') })
+  const fill =
+    (other: string): Step =>
+    (tables) => {
+      for (const name of ['cart', other]) tables[name].insert({ buyer: 'ann' })
+    }
+  await shop.batch(fill('visit'), fill('line'))
+  expect(await runExternal('select n from line')).toEqual([{ n: 2 }])
+})
+
 describe.skipIf(noMariadb !== null || onlyOn('MariaDB') !== '')(`sequences${skipSuffix(noMariadb)}${onlyOn('MariaDB')}`, () => {
   it.each([
     ['previous value for s', [1, 2, 3]],
@@ -52,6 +73,22 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       create function last_cart() returns int language sql return currval('cart_id_seq');
       create table line (buyer text, n int default ${call})`
     expect(await numbersOfLines('postgres', schema, usesNextId)).toEqual(numbers)
+  })
+
+  it.each([
+    'create view line as table stored',
+    `create table line (buyer text, n int); create rule fill as on insert to line
+      do instead insert into stored values (new.buyer, lastval()); alter table stored alter n drop default`,
+  ])('notices that another table gets the last id: %#', async (line) => {
+    const schema = `create table cart (id serial primary key, buyer text); create table stored (buyer text, n int default lastval()); ${line}`
+    const { handle, runExternal } = await openDatabase('postgres', schema)
+    const shop = await startSteps({ cart: table<Row>(handle, 'cart').key('id'), line: table(handle, 'line') })
+    const order: Step = async ({ cart, line }) => {
+      cart.insert({ id: await cart.nextId() })
+      line.insert({ buyer: 'ann' })
+    }
+    await shop.batch(order, order)
+    expect(await runExternal('select n from stored order by n')).toEqual([{ n: 1 }, { n: 2 }])
   })
 
   const policies = (...bodies: string[]): string => `alter table doc enable row level security, force row level security;

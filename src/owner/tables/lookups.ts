@@ -20,8 +20,18 @@ export interface Lookup extends ReadCall {
 /** The result of a lookup: a row or null for 'get', a list of rows for 'find', and a number for 'id'. */
 export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
-/** Each call of `nextId` reserves a row id, which is stored in the row cache. Returns the cache key for a command's nth call. */
-export const reservationOf = (position: number, nth: number): string => `${position} ${nth}`
+/**
+ * Each call of `nextId` reserves a row id, which is stored in the row cache. Returns the cache key for the nth call
+ * of the command with this index in its segment.
+ */
+export const reservationOf = (index: number, nth: number): string => `${index} ${nth}`
+
+/** Sorts the results of `reservationOf` by command, and then by call. */
+export const sortReservations = (keys: readonly string[]): string[] =>
+  keys
+    .map((key) => ({ key, index: Number.parseInt(key, 10), nth: Number(key.slice(key.indexOf(' '))) }))
+    .sort((a, b) => a.index - b.index || a.nth - b.nth)
+    .map(({ key }) => key)
 
 export function findLookup(table: BoundTable, where: Row, after: number): Lookup {
   const columns = Object.keys(where)

@@ -118,10 +118,10 @@ export class RowCache {
   }
 
   /**
-   * Applies a write to the row cache, and adds it to the writes that will be sent to the database. `position` is the
-   * position of the accepted command that made the write.
+   * Applies a write to the row cache, and adds it to the writes that will be sent to the database. `index` is the
+   * place in the segment of the accepted command that made the write.
    */
-  commit(write: Write, position: number): void {
+  commit(write: Write, index: number): void {
     this.writeCount += 1
     const { shape, values, id } = write
     const { table, method } = shape
@@ -133,7 +133,7 @@ export class RowCache {
       shape.createsRows &&
       cache.ids.size > 0 &&
       table.schema.sequences === null &&
-      !isReserved(cache, position, values[table.key[0] as string])
+      !isReserved(cache, index, values[table.key[0] as string])
     ) {
       // The inserted row may have taken an id that a later command has reserved with `nextId`.
       cache.ids.clear()
@@ -196,16 +196,15 @@ export class RowCache {
   async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
     const cache = this.#cacheOf(table)
     const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, lookups.length)
-    return () => {
-      for (const [index, { id }] of lookups.entries()) cache.ids.set(id as string, idValue(ids[index] as bigint))
-    }
+    const calls = lookups.map(({ id }) => id as string)
+    return () => cache.addIds(calls, ids.map(idValue))
   }
 }
 
-/** True if the command at this position has reserved the value as a new row id, by calling `nextId`. */
-function isReserved({ ids }: CachedTable, position: number, value: SqlValue | undefined): boolean {
+/** True if the command with this index has reserved the value as a new row id, by calling `nextId`. */
+function isReserved({ ids }: CachedTable, index: number, value: SqlValue | undefined): boolean {
   for (let nth = 0; ; nth++) {
-    const id = ids.get(reservationOf(position, nth))
+    const id = ids.get(reservationOf(index, nth))
     if (id === undefined || id === value) return id !== undefined
   }
 }

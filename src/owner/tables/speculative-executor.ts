@@ -96,7 +96,7 @@ export class TableSegment {
   async apply(commands: readonly Command[]): Promise<number> {
     const host = this.#host
     const endAt = performance.now() + segmentMsMax
-    const runs: (SpeculativeRun | null)[] = await this.#runTogether(commands)
+    const runs: (SpeculativeRun | null)[] = await this.#runTogether(commands, [...commands.keys()])
     for (const [index, command] of commands.entries()) {
       if (index > 0 && (this.cache.writeCount > segmentWritesMax || performance.now() > endAt)) return index
       if (host.skips(command)) continue
@@ -108,7 +108,7 @@ export class TableSegment {
       for (let reruns = 0; ; reruns++) {
         if (isValid && run.fallback === null && host.settle(command, run)) {
           if (this.#checkPoints.add(run.writes)) this.cache.addBarrier(host.checkDeferred)
-          for (const write of run.writes) this.cache.commit(write, command.entry.position)
+          for (const write of run.writes) this.cache.commit(write, index)
         }
         if (isValid && run.fallback?.reason !== 'unknown-value') break
         if (reruns === rerunsMax) {
@@ -117,7 +117,7 @@ export class TableSegment {
         }
         const cause = this.#prepareRerun(run, isValid)
         const { waves } = this.cache
-        run = (await this.#runTogether([command]))[0] as SpeculativeRun
+        run = (await this.#runTogether(commands, [index]))[0] as SpeculativeRun
         isValid = run.isCurrent
         if (this.cache.waves > waves) host.costs.recordFallback(command, cause ?? dependentRead)
         tookOtherPath ||= this.cache.waves > waves && cause === null
@@ -149,15 +149,15 @@ export class TableSegment {
 
   async #speculateAgain(commands: readonly Command[], runs: (SpeculativeRun | null)[], from: number): Promise<void> {
     const stale = [...runs.keys()].filter((index) => index >= from && !runs[index]?.isCurrent)
-    const again = await this.#runTogether(stale.map((index) => commands[index] as Command))
+    const again = await this.#runTogether(commands, stale)
     for (const [position, index] of stale.entries()) runs[index] = again[position] as SpeculativeRun
   }
 
-  /** Resolves when every run has ended, and no statement is in flight. */
-  async #runTogether(commands: readonly Command[]): Promise<SpeculativeRun[]> {
+  /** Runs the commands with these indexes. Resolves when every run has ended, and no statement is in flight. */
+  async #runTogether(commands: readonly Command[], indexes: readonly number[]): Promise<SpeculativeRun[]> {
     const host = this.#host
-    const budget = { work: commands.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
-    const runs = commands.map((command) => new SpeculativeRun(command, this.cache, budget, this.#wake))
+    const budget = { work: indexes.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
+    const runs = indexes.map((index) => new SpeculativeRun(commands[index] as Command, index, this.cache, budget, this.#wake))
     const firstWave = this.cache.waves
     // Most handlers read only cached rows, so the timeout timers start only when the handlers have to wait or take long.
     let stopTimers: (() => void)[] | null = null

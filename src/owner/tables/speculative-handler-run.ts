@@ -48,6 +48,8 @@ export class SpeculativeRun extends TableAccess {
   isSettled = false
   /** True if the handler timed out, or if the handlers that started together exceeded their shared limit on table calls and rows found. */
   wasInterrupted = false
+  /** The place of the command in its segment. */
+  readonly #index: number
   readonly #budget: { work: number }
   readonly #cache: RowCache
   readonly #wake: () => void
@@ -70,8 +72,9 @@ export class SpeculativeRun extends TableAccess {
    * `budget` limits the total work of the table reads and writes of all handlers that start together. `wake` is called
    * when this handler ends or starts a read.
    */
-  constructor(command: Command, cache: RowCache, budget: { work: number }, wake: () => void) {
+  constructor(command: Command, index: number, cache: RowCache, budget: { work: number }, wake: () => void) {
     super(new MissingRows(false))
+    this.#index = index
     this.#budget = budget
     this.command = command
     this.entry = command.entry
@@ -145,7 +148,7 @@ export class SpeculativeRun extends TableAccess {
   nextId(table: BoundTable): Promise<unknown> {
     const nth = this.#idCalls?.get(table) ?? 0
     this.#idCalls = (this.#idCalls ?? new Map()).set(table, nth + 1)
-    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.entry.position, nth), after: 0 })
+    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.#index, nth), after: 0 })
   }
 
   protected override spend(work: number): void {

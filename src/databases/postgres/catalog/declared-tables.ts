@@ -13,7 +13,16 @@ import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-s
 import { changesSettingsSql, readHasEffectsSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
-import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
+import {
+  triggersVersionSql,
+  expressionsOf,
+  familyOf,
+  hasVersionSql,
+  lastIdCalls,
+  ownFunctionsOf,
+  policiesOf,
+  versionSql,
+} from './table-version.ts'
 
 const namesIn = (table: string, numbers: string): string =>
   `array(select attname from unnest(${numbers}) with ordinality k (n, place) join pg_attribute on attrelid = ${table} and attnum = n order by place)`
@@ -94,11 +103,14 @@ const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f 
 const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
   and (polcmd <> '*' or polwithcheck is not null and pg_get_expr(polwithcheck, polrelid) is distinct from pg_get_expr(polqual, polrelid)))`
 
-/** True if a function that a write to the table `t` runs may read the session's last generated id. */
-const functionReadsLastId = `exists (select from pg_proc p where p.oid = any(array(select oid from pg_proc where oid >= 16384))
-  and (prosrc ~* 'currval|lastval' or to_jsonb(p) ->> 'prosqlbody' like any(array(
-    select '%:funcid ' || oid || ' %' from pg_proc where proname in ('currval', 'lastval'))))
-  and (${writesOtherRows} or p.oid in (select tgfoid from pg_trigger where tgrelid = any(oids))))`
+const ownFunctionsThatReadLastId = `select oid from pg_proc p where oid = any(array(select oid from pg_proc where oid >= 16384))
+  and (prosrc ~* 'currval|lastval' or to_jsonb(p) ->> 'prosqlbody' like any(${lastIdCalls}))`
+
+/** True if a write to the table `t` may read the session's last generated id through a trigger, a function, a rule or another table's default. */
+const reachesLastId = `case when ${writesOtherRows} then exists (${ownFunctionsThatReadLastId}
+    union all select oid from pg_attrdef where adbin::text like any(${lastIdCalls})
+    union all select oid from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text like any(${lastIdCalls}))
+  else exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal and tgfoid in (${ownFunctionsThatReadLastId})) end`
 
 const describeStart = `select json_build_object(
   'identity'`
@@ -154,7 +166,7 @@ const describeQuery = (
   'changesSettings', ${writeChangesSettings},
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
   'rewritesWrites', relhasrules and relkind <> 'v', 'skipsWrites', ${triggerMaySkip} or ${policyMaySkip},
-  'readsLastId', ${functionReadsLastId},
+  'readsLastId', ${reachesLastId},
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),

@@ -43,6 +43,23 @@ export function nextIdOn(engine: Engine): void {
     expect(idsOf(results)).toEqual(results.map((_, index) => index + 1))
   })
 
+  it('gives ids that rise in the order of the commands, even to a command that needs one only when it runs again', async () => {
+    const key = engine === 'postgres' ? 'serial' : 'integer'
+    const { handle } = await openDatabase(engine, `create table entry (id ${key} primary key, account integer, balance integer)`)
+    const shop = await startSteps({ entry: table<{ id: number }>(handle, 'entry').key('id') })
+    const book =
+      (amount: number): Step =>
+      async ({ entry }) => {
+        const balance = ((await entry.find({ account: 1 })).at(-1)?.balance ?? 0) + amount
+        if (balance < 0) return reject('no-funds')
+        const id = await entry.nextId()
+        entry.insert({ id, account: 1, balance })
+        return accept(`${id}: ${balance}`)
+      }
+    const results = await shop.batch(...[100, -80, 50, -60, 1, -90, 2].map(book))
+    expect(results).toEqual(['1: 100', '2: 20', '3: 70', '4: 10', '5: 11', 'no-funds', '6: 13'])
+  })
+
   it('skips the reserved ids in inserts and upserts that omit the id, also after a restart', async () => {
     const { handle, runExternal } = await openDatabase(engine, autoIncrementSchema(engine))
     const dataDir = temporaryFolder()
