@@ -49,10 +49,10 @@ describe.skipIf(missing !== null)(`values on PostgreSQL${missing === null ? '' :
       create function accounts() returns setof account language sql stable as 'table account';
       create view plain as select * from (table account) as a, unnest('{1}'::int[]); create view called as select * from accounts();
       create view shared as with a as (table account) table a; create view doubled as table account union all table account;
-      create view nested as table doubled`)
+      create view unpacked as select id from unnest(array(table account)) as id; create view nested as table doubled`)
     expect(await committed((shop) => shop.selectIn('plain', 'id', [1]))).toHaveLength(1)
     expect(await committed((shop) => shop.selectIn('nested', 'id', [1], { lock: false }))).toHaveLength(2)
-    for (const view of ['called', 'shared', 'doubled', 'nested'])
+    for (const view of ['called', 'unpacked', 'shared', 'doubled', 'nested'])
       expect(await refusal((shop) => shop.selectIn(view, 'id', [1]))).toContain('Pass lock: false')
   })
 

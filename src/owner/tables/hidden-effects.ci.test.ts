@@ -38,17 +38,23 @@ it.for([
   context.skip(engine === 'mariadb' && noMariadb !== null, noMariadb ?? '')
   const { handle, runExternal } = await openDatabase(
     engine,
-    `create table cart (id ${key} primary key, buyer text); create table visit (id ${key} primary key, buyer text);
+    `create table cart (id ${key} primary key, name varchar(9) unique, buyer text); create table visit (id ${key} primary key, buyer text);
     create table line (buyer varchar(9) primary key, n int) ${engine === 'sqlite' ? 'without rowid' : ''}; create trigger link ${trigger}`,
   )
-  const shop = await startSteps({ cart: table(handle, 'cart'), visit: table(handle, 'visit'), line: table(handle, 'line') })
+  const shop = await startSteps({
+    cart: table<Row>(handle, 'cart').key('name'),
+    visit: table(handle, 'visit'),
+    line: table(handle, 'line'),
+  })
   const fill =
     (other: string): Step =>
     (tables) => {
-      for (const name of ['cart', other]) tables[name].insert({ buyer: 'ann' })
+      tables.cart.insert({ name: other })
+      if (other === 'line') tables.cart.upsert({ name: 'visit', buyer: other })
+      tables[other].insert({ buyer: 'ann' })
     }
   await shop.batch(fill('visit'), fill('line'))
-  expect(await runExternal('select n from line')).toEqual([{ n: 2 }])
+  expect(await runExternal('select name from line join cart on id = n')).toEqual([{ name: 'line' }])
 })
 
 describe.skipIf(noMariadb !== null || onlyOn('MariaDB') !== '')(`sequences${skipSuffix(noMariadb)}${onlyOn('MariaDB')}`, () => {
@@ -107,6 +113,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     [policies('for select using (true)', 'for update using (true)'), ({ doc }) => doc.delete(1)],
     [policies('using (n = 1) with check (true)'), ({ doc }) => doc.insert({ id: 2, n: 2 })],
     [trigger('delete', 'return new;'), ({ doc }) => doc.delete(1)],
+    [trigger('insert', 'new := null; return new;'), ({ doc }) => doc.insert({ id: 2, n: 2 })],
     [trigger('insert', 'if new.n = 2 then return null; end if; return new;'), ({ doc }) => doc.insert({ id: 2, n: 2 })],
   ])('does not show a skipped or hidden write, despite triggersSet: %#', async (definitions, write) => {
     const shop = await startDocs(definitions)

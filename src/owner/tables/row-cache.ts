@@ -118,10 +118,19 @@ export class RowCache {
   }
 
   /**
-   * Applies a write to the row cache, and adds it to the writes that will be sent to the database. `index` is the
-   * place in the segment of the accepted command that made the write.
+   * Applies the writes of an accepted command to the row cache, and adds them to the writes that will be sent to the
+   * database. `index` is the place of the command in its segment.
    */
-  commit(write: Write, index: number): void {
+  commit(writes: readonly Write[], index: number): void {
+    // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
+    const lastWithEffects = writes.findLastIndex(({ shape }) => shape.sideEffectFallback !== null)
+    for (const [nth, write] of writes.entries()) {
+      if (nth < lastWithEffects && write.shape.createsRows) this.#log.addBarrier()
+      this.#commitWrite(write, index)
+    }
+  }
+
+  #commitWrite(write: Write, index: number): void {
     this.writeCount += 1
     const { shape, values, id } = write
     const { table, method } = shape

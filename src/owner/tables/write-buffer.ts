@@ -58,16 +58,15 @@ export class WriteLog {
     return planned.map((start) => start())
   }
 
-  /** Makes `send` call `action` between the writes so far and all later writes, which are neither merged nor reordered. */
-  addBarrier(action: () => Promise<unknown>): void {
+  /** Keeps the writes so far from being merged or reordered with later writes. `send` calls `action` between them. */
+  addBarrier(action?: () => Promise<unknown>): void {
     this.#plan()
-    this.#planned.push(action)
+    if (action !== undefined) this.#planned.push(action)
   }
 
   #plan(): void {
     const plan = new StatementPlan()
-    const pinned = lastInsertsBeforeSideEffects(this.#writes)
-    for (const write of this.#writes) plan.add(write, pinned?.has(write) === true)
+    for (const write of this.#writes) plan.add(write)
     this.#writes = []
     this.#mergeable.clear()
     for (const [table, keys] of this.#unlocked) this.#planned.push(() => lockRows(table, [...keys.values()]))
@@ -77,23 +76,6 @@ export class WriteLog {
       this.#planned.push(() => sendWrites(shape, rows, shape.table.catalog.hidesChildTables))
     }
   }
-}
-
-/**
- * Returns each table's last new row before a write with side effects, or null if there is no such write. A trigger may read
- * the id that the session has generated last, so these rows keep their place, each in its own statement.
- */
-function lastInsertsBeforeSideEffects(writes: readonly Write[]): Set<Write> | null {
-  if (writes.every(({ shape }) => shape.sideEffectFallback === null)) return null
-  const pinned = new Set<Write>()
-  const lastOfTable = new Map<BoundTable, Write>()
-  for (const write of writes) {
-    if (write.shape.sideEffectFallback !== null) {
-      for (const last of lastOfTable.values()) pinned.add(last)
-      lastOfTable.clear()
-    } else if (write.shape.createsRows) lastOfTable.set(write.shape.table, write)
-  }
-  return pinned
 }
 
 /** Tracks the last statement that used each row id. A null id stands for an unknown row, so it is treated as equal to every other id. */
@@ -148,8 +130,7 @@ class StatementPlan {
   /** The index of the last statement that takes numbers from a sequence of several tables. */
   #numbered = -1
 
-  /** If `isPinned` is true, the write starts a new statement. */
-  add(write: Write, isPinned: boolean): void {
+  add(write: Write): void {
     const { shape, values, id } = write
     const references = shape.createsRows ? this.#referencesOf(write) : []
     let index = this.#lastOfShape.get(shape) ?? -1
@@ -161,7 +142,7 @@ class StatementPlan {
     for (const reference of references) after = Math.max(after, reference.other.of(reference.id))
     const isNumbered = shape.createsRows && shape.table.sharedSequenceColumns.some((name) => values[name] === undefined)
     if (isNumbered && index !== this.#numbered) after = Math.max(after, this.#numbered)
-    if (isPinned || index <= after) {
+    if (index <= after) {
       index = this.statements.push({ shape, rows: [] }) - 1
       this.#lastOfShape.set(shape, index)
     }

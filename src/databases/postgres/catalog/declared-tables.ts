@@ -97,6 +97,7 @@ const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f 
   where tgrelid = any(oids) and tgtype & ${perRow | before} = ${perRow | before} and case (select lanname from pg_language where oid = f.prolang)
     when 'plpgsql' then tgtype & ${onInsert | onUpdate} <> 0 and prosrc ~* '\mreturn\M(?!\s+new\s*;)'
       or tgtype & ${onDelete} <> 0 and prosrc ~* '\mreturn\M(?!\s+old\s*;)'
+      or prosrc ~* '\m(new|old)\s*:?=|\minto\s+(strict\s+)?(new|old)\M(?!\.)'
     else f.oid >= 16384 and prosrc <> 'moddatetime' end)`
 
 /** True if the policies of the table `t` may skip the write of a visible row, or hide a written row. */
