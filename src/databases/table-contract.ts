@@ -135,7 +135,7 @@ export interface TableSchema {
   readonly changesSettings?: boolean
   /** True if a policy may write or change a setting. Commands then cannot share their reads. */
   readonly readHasEffects?: boolean
-  /** True if a write may read the session's last generated id, as with `currval`. Commands then cannot share their writes or ids. */
+  /** True if a default or a check may read the session's last generated id, as with `currval`. Commands then cannot share their writes or ids. */
   readonly readsLastId?: boolean
   /** False if the account may not lock the table's rows. */
   readonly isLockable?: boolean
@@ -148,8 +148,13 @@ export interface TableSchema {
   readonly sequences: ReadonlyMap<string, string> | null
   /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
   readonly autoIncrement?: string | undefined
-  /** True if a rule, a policy, a trigger or ON CONFLICT may skip, hide or replace a write. `triggersSet` does not cover that. */
+  /** True if a rule, ON CONFLICT or RAISE(IGNORE) may skip a write, or turn it into another one. */
   readonly rewritesWrites?: boolean
+  /**
+   * True if `triggersSet` does not cover the table's side effects. For example, a write may be skipped, hidden or sent to
+   * another table, or a default may use other rows.
+   */
+  readonly needsFallback?: boolean
 }
 
 export interface TableCatalog {

@@ -158,7 +158,7 @@ function unbatchedFallbackOf(tables: readonly BoundTable[]): Fallback | null {
   for (const { schema, isWritable } of tables) {
     const fallback = (detail: string): Fallback => ({ reason: 'side-effects', table: schema.name, detail })
     if (schema.readHasEffects === true) return fallback('has a policy that may write or change a setting')
-    if (schema.readsLastId === true && isWritable) return fallback('has a default or a function that may read the last generated id')
+    if (schema.readsLastId === true && isWritable) return fallback('has a default or a check that reads the last generated id')
   }
   return null
 }
@@ -223,7 +223,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
   const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
   for (const { name, isComputed } of schema.columns.values()) if (isComputed) computed.push(name)
   const hasSideEffects =
-    schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined || schema.rewritesWrites === true)
+    schema.sideEffects !== null && writers.some(({ triggersSet }) => triggersSet === undefined || schema.needsFallback === true)
   const anyWriteFallback: Fallback | null = hasSideEffects
     ? { reason: 'side-effects', table: schema.name, detail: schema.sideEffects }
     : null

@@ -157,7 +157,7 @@ export class SpeculativeRun extends TableAccess {
   }
 
   protected accept(write: Write): void {
-    if (this.#mayChangeRowOfTrigger(write)) this.#fallBack('own-write', write.shape.table)
+    if (this.#mayChangeRowOfTrigger(write) || this.#mayReadSequence(write)) this.#fallBack('own-write', write.shape.table)
     else this.writes.push(write)
   }
 
@@ -168,6 +168,11 @@ export class SpeculativeRun extends TableAccess {
       [...this.#generatedIds.keys()].some((each) => isSameTable(each, table)) &&
       this.writes.some(({ shape }) => shape.sideEffectFallback !== null)
     )
+  }
+
+  /** Returns true if a trigger may look at a sequence, as `currval` does, which has already given ids to later commands. */
+  #mayReadSequence({ shape }: Write): boolean {
+    return shape.sideEffectFallback !== null && [...(this.#idCalls?.keys() ?? [])].some(({ schema }) => schema.sequences !== null)
   }
 
   protected ended(result: unknown, hasFailed: boolean): void {

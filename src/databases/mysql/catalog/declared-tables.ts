@@ -125,6 +125,7 @@ export const tableCatalog: TableCatalog = {
         ['yes', 'unknown'].includes(textOf(table['has_triggers'])),
         (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),
       ),
+      needsFallback: textOf(table['kind']) === 'VIEW',
       sequences: null,
       readsLastId: readsLastId(columnMetadata, checks),
       autoIncrement: columnMetadata.find((_, index) => /auto_increment/i.test(textOf(columns[index]?.['extra'])))?.name,

@@ -10,19 +10,10 @@ import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
-import { changesSettingsSql, readHasEffectsSql } from '../scopes/trigger-summary.ts'
+import { changesSettingsSql, readHasEffectsSql, rowUsersSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
-import {
-  triggersVersionSql,
-  expressionsOf,
-  familyOf,
-  hasVersionSql,
-  lastIdCalls,
-  ownFunctionsOf,
-  policiesOf,
-  versionSql,
-} from './table-version.ts'
+import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
 
 const namesIn = (table: string, numbers: string): string =>
   `array(select attname from unnest(${numbers}) with ordinality k (n, place) join pg_attribute on attrelid = ${table} and attnum = n order by place)`
@@ -104,14 +95,9 @@ const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f 
 const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
   and (polcmd <> '*' or polwithcheck is not null and pg_get_expr(polwithcheck, polrelid) is distinct from pg_get_expr(polqual, polrelid)))`
 
-const ownFunctionsThatReadLastId = `select oid from pg_proc p where oid = any(array(select oid from pg_proc where oid >= 16384))
-  and (prosrc ~* 'currval|lastval' or to_jsonb(p) ->> 'prosqlbody' like any(${lastIdCalls}))`
-
-/** True if a write to the table `t` may read the session's last generated id through a trigger, a function, a rule or another table's default. */
-const reachesLastId = `case when ${writesOtherRows} then exists (${ownFunctionsThatReadLastId}
-    union all select oid from pg_attrdef where adbin::text like any(${lastIdCalls})
-    union all select oid from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text like any(${lastIdCalls}))
-  else exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal and tgfoid in (${ownFunctionsThatReadLastId})) end`
+/** True if a default or a check of the table `t` may use a table or the last generated id. A function that only makes up an id does not. */
+const expressionUsesRows = `case when ${callsOwnFunction(expressionsOf('t.oid'))}
+  then ${ownFunctionsOf(expressionsOf('t.oid'))} && ${rowUsersSql} else false end`
 
 const describeStart = `select json_build_object(
   'identity'`
@@ -166,8 +152,8 @@ const describeQuery = (
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'changesSettings', ${writeChangesSettings},
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
-  'rewritesWrites', relhasrules and relkind <> 'v', 'skipsWrites', ${triggerMaySkip} or ${policyMaySkip},
-  'readsLastId', ${reachesLastId},
+  'rewritesWrites', relhasrules and relkind <> 'v',
+  'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip} or ${expressionUsesRows},
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
@@ -191,8 +177,7 @@ interface TableDescription {
   readonly changesSettings?: boolean
   readonly readHasEffects?: boolean | null
   readonly rewritesWrites: boolean
-  readonly skipsWrites: boolean
-  readonly readsLastId: boolean
+  readonly needsFallback: boolean
   readonly hasRowSecurity: boolean
   readonly hidesRows: boolean
   readonly readsOtherRows: boolean
@@ -245,8 +230,9 @@ export const tableCatalog: TableCatalog = {
       descendants,
       changesSettings: table.changesSettings === true,
       readHasEffects: table.readHasEffects === true,
-      readsLastId: table.readsLastId || readsLastId(columns, checks),
-      rewritesWrites: table.rewritesWrites || table.skipsWrites,
+      readsLastId: readsLastId(columns, checks),
+      rewritesWrites: table.rewritesWrites,
+      needsFallback: table.needsFallback,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,
       readsOtherRows: table.readsOtherRows,

@@ -75,9 +75,6 @@ export const versionSql = `case
   when t.relhassubclass or exists (select from pg_enum where ${enumsOf('t.oid')}) then ${extendedVersion('t.oid')}
   else ${ownVersion('t.oid')} end`
 
-/** LIKE patterns for a parsed expression that calls `currval` or `lastval`. */
-export const lastIdCalls = "array(select '%:funcid ' || oid || ' %' from pg_proc where proname in ('currval', 'lastval'))"
-
 const triggersMark = '#'
 const temporaryTables = "(select oid from pg_class where relpersistence = 't')"
 const isOnLastingTable = `tgrelid not in ${temporaryTables}`
@@ -90,7 +87,6 @@ export const triggersVersionSql = `concat_ws(' ', '${triggersMark}',
   ${rowVersions('pg_trigger', `(tgdeferrable or tgconstraint <> 0 and not tgisinternal) and ${isOnLastingTable}`)},
   (select sum(distinct tgfoid::bigint) from pg_trigger where not tgisinternal and ${isOnLastingTable}),
   ${rowVersions('pg_constraint', 'contypid > 0')}, ${rowVersions('pg_operator', 'oid >= 16384')}, ${rowVersions('pg_cast', 'oid >= 16384')},
-  ${rowVersions('pg_attrdef', `adbin::text like any(${lastIdCalls}) and adrelid not in ${temporaryTables}`)},
   ${rowVersions('pg_policy', `polrelid not in ${temporaryTables}`)},
   ${rowVersions('pg_rewrite', `oid >= 16384 and ev_class not in ${temporaryTables}`)},
   ${rowVersions('pg_proc', 'oid >= 16384 and pronamespace <> pg_my_temp_schema() and not pg_is_other_temp_schema(pronamespace)')})`

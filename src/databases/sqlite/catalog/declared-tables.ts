@@ -72,6 +72,7 @@ export const tableCatalog: TableCatalog = {
         .map(indexBodies),
       ...foreignKeys.flatMap((key) => key.columns),
     ]
+    const rewritesWrites = resolvesConflicts(definitions) || sqlOf('trigger').some((sql) => raiseIgnore.test(sql))
     return {
       name,
       identity: asciiLowerCase(name),
@@ -91,7 +92,8 @@ export const tableCatalog: TableCatalog = {
       ),
       sequences: null,
       readsLastId: readsLastId(columnMetadata, checks),
-      rewritesWrites: resolvesConflicts(definitions) || sqlOf('trigger').some((sql) => raiseIgnore.test(sql)),
+      rewritesWrites,
+      needsFallback: rewritesWrites || !isPlainTable(create),
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
   },
@@ -117,11 +119,13 @@ const parseList = <T>(json: unknown): T[] => JSON.parse(String(json)) as T[]
 const spaceOrComments = String.raw`(?:\s|--[^\n]*\n|/\*(?:(?!\*/)[\s\S])*\*/)*`
 const raiseIgnore = new RegExp(String.raw`\braise${spaceOrComments}\(${spaceOrComments}ignore`, 'i')
 
+const isPlainTable = (create: string): boolean => /^create\s+table/i.test(create)
+
 const resolvesConflicts = (definitions: readonly Definition[]): boolean => definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer))
 
 function sideEffectsOf(objects: readonly Row[], create: string, definitions: readonly Definition[]): string | null {
   if (objects.some(({ type }) => type === 'trigger')) return 'has triggers'
-  if (!/^create\s+table/i.test(create)) return 'is a view or a virtual table'
+  if (!isPlainTable(create)) return 'is a view or a virtual table'
   return resolvesConflicts(definitions) ? 'has an ON CONFLICT clause' : null
 }
 
