@@ -32,7 +32,7 @@ import { databaseOf, type MethodCall } from '../sql/database-method-calls.ts'
 import { scopedClient, mysqlMethods } from '../../connections/transaction-scoped-client.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
-import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHost } from './system-tables/id-marks.ts'
+import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHost, lastInsertIdSql } from './system-tables/id-marks.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
@@ -393,8 +393,11 @@ export class MysqlBranch implements Branch {
       return [markRow(await this.#idMarks.reserve(request, runTexts))]
     }
     if (checksMarks(call)) return this.#idMarks.check(call, runTexts)
-    const numbered = ids === undefined ? call : await this.#idMarks.skipReserved(call as InsertCall, ids, runTexts)
-    return this.#methods.run(numbered, this.#connection, options, scope)
+    if (ids === undefined) return this.#methods.run(call, this.#connection, options, scope)
+    const numbered = await this.#idMarks.skipReserved(call as InsertCall, ids, runTexts)
+    const result = await this.#methods.run(numbered, this.#connection, options, scope)
+    if (numbered !== call) await runTexts([lastInsertIdSql(call as InsertCall, numbered, ids)])
+    return result
   }
 
   /** Runs the branch's calls one at a time, in order. The first failure is recorded as a vote to abort the transaction. */

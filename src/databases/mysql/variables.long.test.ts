@@ -192,6 +192,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       create view counting as select id, (select count(*) from plain where plain.id = item.id) as n from item;
       create view over_counting as select * from counting; create view beside as select grouped.* from grouped join item using (id);
       create view shared as with a as (select * from item) select * from a; create view derived as select * from (select * from item) as a;
+      create view unpacked as select * from json_table((select json_arrayagg(id) from item), '$[*]' columns (id int path '$')) as a;
       create view over_derived as select id from item join derived using (id);
       create view joined as select item.id from item left join plain using (id); create view replaced as select * from item`)
     const lock = async (view: string): Promise<unknown> => {
@@ -208,6 +209,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       return result
     }
     expect([await lock('item'), await lock('replaced')]).toEqual(['locked', 'locked'])
+    expect(await lock('unpacked')).toBe('refused')
     expect(await lock('joined')).toBe(mayReadTable ? 'locked' : 'refused')
     for (const view of ['counting', 'over_counting'])
       expect([view, await lock(view)]).toEqual([view, expect.stringMatching(/^(locked|refused)$/)])

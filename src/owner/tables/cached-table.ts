@@ -45,8 +45,6 @@ export class CachedTable {
   readonly #lockedAt = new Map<string, number>()
   /** The last wave that read each row without locking it. */
   readonly #readAt = new Map<string, number>()
-  /** The keys that were deleted without a lock, so that they may or may not have had a row. */
-  readonly #deletedUnread = new Set<string>()
   readonly #table: BoundTable
   readonly #onIndexDropped: () => void
 
@@ -84,11 +82,10 @@ export class CachedTable {
 
   /** Records the lock that a write will take on a row that is not locked yet. `wave` will send the write. */
   predictLock({ shape: { method, createsRows } }: Write, id: string, wave: number): void {
-    if (method === 'delete') this.#deletedUnread.add(id)
     // An upsert that changes no column may leave a stored row unlocked.
     if (!createsRows || (method === 'upsert' && this.rows.get(id) !== null)) return
-    // No other transaction can have held a lock on a new row.
-    this.#lockedAt.set(id, this.#deletedUnread.has(id) ? wave : 0)
+    // Until the insert is sent, another transaction can insert the row, change other rows under its lock, and delete it again.
+    this.#lockedAt.set(id, this.#table.isSerializable ? 0 : wave)
   }
 
   /**

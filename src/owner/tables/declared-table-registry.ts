@@ -16,7 +16,6 @@ import {
 import type { Batch } from '../../home/contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { InsertTimes } from './insert-times.ts'
@@ -264,17 +263,11 @@ function linkForeignKeys(tables: readonly BoundTable[]): void {
 }
 
 function linkSequences(tables: readonly BoundTable[]): void {
-  const firstUsers = new Map<string, [BoundTable, string]>()
-  for (const table of tables) {
-    for (const { name, sequences } of table.schema.columns.values()) {
-      for (const sequence of sequences) {
-        const [first, column] = entryOf(firstUsers, sequence, (): [BoundTable, string] => [table, name])
-        if (first === table) continue
-        first.sharedSequenceColumns.push(column)
-        table.sharedSequenceColumns.push(name)
-      }
-    }
-  }
+  const uses = tables.flatMap((table) =>
+    [...table.schema.columns.values()].flatMap(({ name, sequences }) => sequences.map((sequence) => ({ table, name, sequence }))),
+  )
+  for (const { table, name, sequence } of uses)
+    if (uses.some((other) => other.sequence === sequence && other.table !== table)) table.sharedSequenceColumns.push(name)
 }
 
 /**

@@ -32,30 +32,38 @@ it('gives each command its own last id on SQLite', async () => {
 const noMariadb = serverMissing('mariadb')
 
 it.for([
-  ['sqlite', 'integer', 'after insert on line begin update line set n = last_insert_rowid() where buyer = new.buyer; end'],
-  ['mariadb', 'integer auto_increment', 'before insert on line for each row set new.n = last_insert_id()'],
-] as const)("gives a trigger its own command's last id on %s", { timeout: 60_000 }, async ([engine, key, trigger], context) => {
-  context.skip(engine === 'mariadb' && noMariadb !== null, noMariadb ?? '')
-  const { handle, runExternal } = await openDatabase(
-    engine,
-    `create table cart (id ${key} primary key, name varchar(9) unique, buyer text); create table visit (id ${key} primary key, buyer text);
+  ['sqlite', false, 'integer', 'after insert on line begin update line set n = last_insert_rowid() where buyer = new.buyer; end'],
+  ['mariadb', false, 'integer auto_increment', 'before insert on line for each row set new.n = last_insert_id()'],
+  ['mariadb', true, 'integer auto_increment', 'before insert on line for each row set new.n = last_insert_id()'],
+] as const)(
+  "gives a trigger its own command's last id on %s, after nextId: %s",
+  { timeout: 60_000 },
+  async ([engine, hasReserved, key, trigger], context) => {
+    context.skip(engine === 'mariadb' && noMariadb !== null, noMariadb ?? '')
+    const { handle, runExternal } = await openDatabase(
+      engine,
+      `create table cart (id ${key} primary key, name varchar(9) unique, buyer text); create table visit (id ${key} primary key, buyer text);
     create table line (buyer varchar(9) primary key, n int) ${engine === 'sqlite' ? 'without rowid' : ''}; create trigger link ${trigger}`,
-  )
-  const shop = await startSteps({
-    cart: table<Row>(handle, 'cart').key('name'),
-    visit: table(handle, 'visit'),
-    line: table(handle, 'line'),
-  })
-  const fill =
-    (other: string): Step =>
-    (tables) => {
-      tables.cart.insert({ name: other })
-      if (other === 'line') tables.cart.upsert({ name: 'visit', buyer: other })
-      tables[other].insert({ buyer: 'ann' })
-    }
-  await shop.batch(fill('visit'), fill('line'))
-  expect(await runExternal('select name from line join cart on id = n')).toEqual([{ name: 'line' }])
-})
+    )
+    const shop = await startSteps({
+      cart: table<Row>(handle, 'cart').key('name'),
+      ...(hasReserved && { numbered: table<Row>(handle, 'cart').key('id') }),
+      visit: table(handle, 'visit'),
+      line: table(handle, 'line'),
+    })
+    const fill =
+      (other: string): Step =>
+      (tables) => {
+        tables.cart.insert({ name: other })
+        if (other === 'line') tables.cart.upsert({ name: 'visit', buyer: other })
+        tables[other].insert({ buyer: 'ann' })
+      }
+    // A reserved id makes Headrace supply the next ids itself.
+    const reserve: Step = async ({ numbered }) => accept(await numbered.nextId())
+    await shop.batch(fill('visit'), ...(hasReserved ? [reserve] : []), fill('line'))
+    expect(await runExternal('select name from line join cart on id = n')).toEqual([{ name: 'line' }])
+  },
+)
 
 describe.skipIf(noMariadb !== null || onlyOn('MariaDB') !== '')(`sequences${skipSuffix(noMariadb)}${onlyOn('MariaDB')}`, () => {
   it.each([
@@ -100,6 +108,12 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
       create function last_cart() returns int language sql return currval('cart_id_seq');
       create table line (buyer text, n int default ${call})`
     expect(await numbersOfLines('postgres', schema, usesNextId)).toEqual(numbers)
+  })
+
+  it('keeps the order of a sequence that two columns of each table use', async () => {
+    const schema = `create sequence s; create table cart (buyer text default nextval('s'), id int default nextval('s'));
+      create table line (buyer text, n int default nextval('s'))`
+    expect(await numbersOfLines('postgres', schema)).toEqual([1, 1, 1])
   })
 
   it.each([

@@ -76,6 +76,23 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect([results.at(-1), await shop.valuesOf('child', 'b')]).toEqual([[1, 5, 7], [6]])
     })
 
+    it.each([true, false])('reads after the lock of a row that is not stored yet (its own: %s)', async (isOwn) => {
+      const shop = await start(engine)
+      const create: Step = async ({ plain, child }) =>
+        void ((await Promise.all([plain.get('room'), child.find({ tag: 'room' })])) && plain.insert({ id: 'room' }))
+      const count: Step = async (tables) => {
+        if (isOwn) tables.plain.upsert({ id: 'room' })
+        return (await tables.plain.get('room')) && accept((await tables.child.find({ tag: 'room' })).length)
+      }
+      const results = await shop.whileWaiting(
+        "insert into plain (id) values ('room')",
+        () => shop.batch(...(isOwn ? [] : [create]), count),
+        "insert into child values ('a', 5, 'room')",
+        "delete from plain where id = 'room'",
+      )
+      expect(results.at(-1)).toBe(1)
+    })
+
     it('does not overwrite a row that another program inserts after it was read as missing', async () => {
       const shop = await start(engine)
       const nothing: Step = () => {}

@@ -58,6 +58,8 @@ export class SpeculativeRun extends TableAccess {
   #resolvedCount = 0
   /** The last wave that locked a row which the handler has received. */
   #lockWave = 0
+  /** The number of reads before the handler received a row that it has created. That row is not locked until its write is sent. */
+  #readsBeforeOwnRow = Number.POSITIVE_INFINITY
   /** The number of reads before the handler got a stand-in. Later reads may have made-up keys, and never reach the database. */
   #realReadCount = Number.POSITIVE_INFINITY
   /** The writes that a later read has shown to have no row. They must not reach a row that another transaction inserts. */
@@ -122,7 +124,8 @@ export class SpeculativeRun extends TableAccess {
       const read = reads[this.#resolvedCount++] as Read
       read.found = this.#cache.guess(read.lookup) ?? this.#cache.peek(read.lookup)
       this.#lockWave = Math.max(this.#lockWave, this.#cache.lockWaveOf(read.lookup, read.found as LookupResult))
-      const value = this.#valueOf(read)
+      const needsOwnLock = this.#resolvedCount > this.#readsBeforeOwnRow && isUnlocked(read)
+      const value = needsOwnLock ? this.#fallBack('own-write', read.lookup.table) : this.#valueOf(read)
       if (!this.isOver) this.recordResult(read.lookup, read.writeCount, read.lockCount, value)
       if (read.lookup.kind === 'find') this.missingRows.recordFound(read.lookup.table, read.found as Row[], this.writeCount)
       if (!this.isOver) read.resolve?.(value)
@@ -224,6 +227,7 @@ export class SpeculativeRun extends TableAccess {
         }
         row = rowAfter(write, row)
       }
+      if (found === null && row !== null) this.#recordOwnRow(table)
       return row === null ? null : this.#copyOf(table, row)
     }
     const stored = found as readonly PredictedRow[]
@@ -231,7 +235,12 @@ export class SpeculativeRun extends TableAccess {
     if (own.length > 0 && stored.length > findRowsMax) return this.#fallBack('own-write', table)
     const rows = own.length === 0 ? stored : this.#withOwnWrites(lookup, stored, own)
     if (rows === null) return this.#fallBack('own-write', table)
+    if (own.some(({ shape }) => shape.createsRows)) this.#recordOwnRow(table)
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
+  }
+
+  #recordOwnRow({ isSerializable }: BoundTable): void {
+    if (!isSerializable) this.#readsBeforeOwnRow = Math.min(this.#readsBeforeOwnRow, this.#reads.length)
   }
 
   /** Returns true if a stored row has an id that this run got from `nextId`. */
@@ -310,6 +319,10 @@ export class SpeculativeRun extends TableAccess {
     this.fail(null)
   }
 }
+
+/** Returns true if another transaction can still change the result of the read. */
+const isUnlocked = ({ lookup: { kind, table }, found }: Read): boolean =>
+  kind !== 'id' && (kind === 'find' || found === null || !table.isWritable)
 
 /** Copies a mutable column value. Besides dates and bytes, a row can contain the objects that MySQL's driver returns for spatial columns. */
 function copyValue(value: Date | Uint8Array): Date | Uint8Array {

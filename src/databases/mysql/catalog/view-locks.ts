@@ -7,7 +7,7 @@ import type { Quote } from '../methods/values.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 import { nullIfInaccessible, quotedTable } from './table-metadata.ts'
 
-const subqueryInFrom = /(?:\bfrom|join|lateral)[ (]*\(select |(?:^|\()with /i
+const subqueryInFrom = /(?:\bfrom|join|lateral)[ (]*\(select |(?:^|\()with |json_table\(.*\(select /is
 const sourceTable = /(?:\bfrom|join) \(*`((?:[^`]|``)+)`\.`((?:[^`]|``)+)`/gi
 
 /** The result is not cached, because nothing shows that a view has been replaced. */

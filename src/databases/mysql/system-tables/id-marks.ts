@@ -52,6 +52,16 @@ export function generatedIdsOf(call: MethodCall, sqlMode: ReadonlySet<string>): 
   return (call as InsertCall).rows.some((row) => isGenerated(row[ids.column])) ? { ...ids, isGenerated } : undefined
 }
 
+/**
+ * Returns the statement to run after `numbered`, the result of `skipReserved` for the call. Only a generated id sets
+ * LAST_INSERT_ID(), which a trigger or the handler's SQL may read. An upsert may have inserted none of its rows.
+ */
+export function lastInsertIdSql(call: InsertCall, numbered: InsertCall, { table, column, isGenerated }: GeneratedIds): string {
+  const supplied = numbered.rows.filter((_, index) => isGenerated(call.rows[index]?.[column])).map((row) => row[column])
+  const id = quoted(column)
+  return `select last_insert_id(coalesce(min(${id}), last_insert_id())) from ${quotedTable(table.name)} where ${id} between ${supplied[0]} and ${supplied.at(-1)}`
+}
+
 export class IdMarks {
   readonly #host: IdMarksHost
   /** The marks that the branch has raised, keyed by the SQL for their name. */

@@ -95,7 +95,7 @@ const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f 
 const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
   and (polcmd <> '*' or polwithcheck is not null and pg_get_expr(polwithcheck, polrelid) is distinct from pg_get_expr(polqual, polrelid)))`
 
-/** True if a default or a check of the table `t` may use a table or the last generated id. A function that only makes up an id does not. */
+/** True if a default or a check of the table `t` calls a function that may use a table or a sequence. A function that only makes up a random id does not. */
 const expressionUsesRows = `case when ${callsOwnFunction(expressionsOf('t.oid'))}
   then ${ownFunctionsOf(expressionsOf('t.oid'))} && ${rowUsersSql} else false end`
 

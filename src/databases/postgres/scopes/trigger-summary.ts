@@ -72,13 +72,13 @@ export const readHasEffectsSql = `(exists (${withReaching(`(${isSetter} or ${isW
   or exists (select from pg_policy where concat(polqual, polwithcheck) like ${setConfigPattern}) or ${hasSettingView}
   or ${callsWritingBuiltIn})`
 
-/** The OIDs of `currval` and `lastval`. */
-const lastIdFunctionIds = '1575|2559'
+/** The OIDs of `nextval`, `currval` and `lastval`. */
+const sequenceFunctionIds = '1574|1575|2559'
 
-/** True for a function that names a table or a view, or may do so in quotes or in a statement that it builds, or that reads the last generated id. */
-const usesRows = String.raw`(case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':rtekind 0 |:funcid (${lastIdFunctionIds}) '
+/** True for a function that names a table or a view, or may do so in quotes or in a statement that it builds, or that uses a sequence. */
+const usesRows = String.raw`(case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':rtekind 0 |:funcid (${sequenceFunctionIds}) '
   when prolang not in (select oid from pg_language where lanname in ('sql', 'plpgsql')) then prolang not in (12, 13)
-  else prosrc ~* '"|\m(execute|currval|lastval|last_value)\M' or exists (select from regexp_split_to_table(lower(prosrc), '[^\w$]+') as word
+  else prosrc ~* '"|\m(execute|nextval|currval|lastval|last_value)\M' or exists (select from regexp_split_to_table(lower(prosrc), '[^\w$]+') as word
     where (select true from pg_class where relname = word::name and relkind in ('r', 'p', 'v', 'm', 'f') limit 1)) end)`
 
 /** An array with the user's functions that may read or write rows. */
