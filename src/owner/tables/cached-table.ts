@@ -5,7 +5,8 @@
  *
  * A locked row cannot change. But another transaction can add to the result of a `find`, insert a missing row, or change
  * a `readOnly` table, while it holds a lock that the handler then waits for. Such a result is therefore *fresh* only if
- * it was read in a later wave than the locks that the handler has awaited. Otherwise it is read again.
+ * it was read in a later wave than the locks that the handler has awaited. Otherwise it is read again. The same goes for an id
+ * from `nextId`, because the other transaction may have inserted a higher one.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
@@ -22,6 +23,12 @@ interface Index {
   readonly groups: Map<string, { readonly ids: Set<string>; sorted: readonly PredictedRow[] | null; readAt: number }>
 }
 
+/** `reservedAt` is a wave. */
+interface ReservedId {
+  readonly id: SqlValue
+  readonly reservedAt: number
+}
+
 type StoredResult = Row | readonly Row[] | null
 
 export class CachedTable {
@@ -34,7 +41,7 @@ export class CachedTable {
    */
   readonly verbatim = new Map<string, { readonly found: StoredResult; readonly readAt: number }>()
   /** The row id that was reserved for each `nextId` call of a handler, keyed by the call's `Lookup.id`, in the order of the commands. */
-  readonly ids = new Map<string, SqlValue>()
+  readonly ids = new Map<string, ReservedId>()
   requested: Lookup[] = []
   /**
    * The kinds of row lookups that must not be combined, so each lookup gets its own statement. A kind is added when the
@@ -45,6 +52,10 @@ export class CachedTable {
   readonly #lockedAt = new Map<string, number>()
   /** The last wave that read each row without locking it. */
   readonly #readAt = new Map<string, number>()
+  /** The keys that were deleted without a lock, so that they may or may not have had a row. */
+  readonly #deletedUnread = new Set<string>()
+  /** The wave that sends each new row. */
+  readonly #insertedAt = new Map<string, number>()
   readonly #table: BoundTable
   readonly #onIndexDropped: () => void
 
@@ -56,14 +67,15 @@ export class CachedTable {
   /** Returns the cached result of a lookup, or undefined if the rows must first be read from the database. */
   peek(lookup: Lookup): LookupResult | undefined {
     const { kind, id } = lookup
-    if (kind === 'id') return this.ids.get(id as string)
+    if (kind === 'id') return this.ids.get(id as string)?.id
     const found = id === null ? undefined : kind === 'get' ? this.rows.get(id) : this.#rowsOfGroup(lookup, id)
     return found !== undefined || this.verbatim.size === 0 ? found : this.verbatim.get(textOf(lookup))?.found
   }
 
   isFresh(lookup: Lookup, found: LookupResult): boolean {
     const { kind, columns, id, after } = lookup
-    if (after === 0 || kind === 'id' || (kind === 'get' && found !== null && this.#table.isWritable)) return true
+    if (kind === 'id') return (this.ids.get(id as string)?.reservedAt ?? 0) > after
+    if (after === 0 || (kind === 'get' && found !== null && this.#table.isWritable)) return true
     if (kind === 'get' && id !== null && this.rows.has(id)) return this.isLocked(id) || (this.#readAt.get(id) ?? 0) > after
     const group = kind === 'find' && id !== null ? this.indexes.get(columns.join())?.groups.get(id) : undefined
     return ((group ?? this.verbatim.get(textOf(lookup)))?.readAt ?? 0) > after
@@ -73,30 +85,50 @@ export class CachedTable {
     return this.#lockedAt.has(id)
   }
 
-  /** Returns the last wave that locked one of the rows of a cached result, or 0. */
+  /**
+   * Returns the last wave that locked one of the rows of a cached result, or 0. A new row counts only for `get`, with which
+   * handlers lock a parent. Until that row is sent, another transaction can insert it, use its lock, and delete it again.
+   */
   lockWaveOf({ kind, id }: Lookup, found: LookupResult): number {
     if (kind === 'id' || found === null || !this.#table.isWritable) return 0
-    if (kind === 'get' && id !== null && this.verbatim.size === 0) return this.#lockedAt.get(id) ?? 0
-    return ([found].flat() as PredictedRow[]).reduce((last, row) => Math.max(last, this.#lockedAt.get(nameOf(this.#table, row)) ?? 0), 0)
+    if (kind === 'find')
+      return (found as PredictedRow[]).reduce((last, row) => Math.max(last, this.#lockedAt.get(nameOf(this.#table, row)) ?? 0), 0)
+    const name = id !== null && this.verbatim.size === 0 ? id : nameOf(this.#table, found as PredictedRow)
+    return this.#insertedAt.get(name) ?? this.#lockedAt.get(name) ?? 0
   }
 
   /** Records the lock that a write will take on a row that is not locked yet. `wave` will send the write. */
   predictLock({ shape: { method, createsRows } }: Write, id: string, wave: number): void {
+    if (method === 'delete') this.#deletedUnread.add(id)
     // An upsert that changes no column may leave a stored row unlocked.
     if (!createsRows || (method === 'upsert' && this.rows.get(id) !== null)) return
-    // Until the insert is sent, another transaction can insert the row, change other rows under its lock, and delete it again.
-    this.#lockedAt.set(id, this.#table.isSerializable ? 0 : wave)
+    this.#lockedAt.set(id, this.#deletedUnread.has(id) ? wave : 0)
+    if (!this.#table.isSerializable) this.#insertedAt.set(id, wave)
+  }
+
+  /**
+   * Returns the calls of `nextId` among these that need a new id. If `addIds` would leave one of them with an id that is not
+   * fresh, that id and all higher ones are given up.
+   */
+  callsToReserve(lookups: readonly Lookup[]): string[] {
+    const requested = new Map(lookups.map(({ id, after }) => [id as string, after]))
+    const held = [...this.ids]
+    const firstStale = sortReservations([...new Set([...this.ids.keys(), ...requested.keys()])])
+      .slice(0, held.length)
+      .findIndex((call, index) => (held[index]?.[1].reservedAt ?? 0) <= (requested.get(call) ?? 0))
+    if (firstStale !== -1) for (const [call] of held.slice(firstStale)) this.ids.delete(call)
+    return [...requested.keys()].filter((call) => !this.ids.has(call))
   }
 
   /**
    * Stores new ids for these calls of `nextId`. Ids must rise in the order of the commands. So if a command reserves late, it takes
    * the id of the next command, which takes that of its successor. Those commands have not been validated yet, and run again.
    */
-  addIds(calls: readonly string[], ids: readonly SqlValue[]): void {
+  addIds(calls: readonly string[], ids: readonly SqlValue[], reservedAt: number): void {
     const allCalls = sortReservations([...this.ids.keys(), ...calls])
-    const allIds = [...this.ids.values(), ...ids]
+    const allIds = [...this.ids.values(), ...ids.map((id) => ({ id, reservedAt }))]
     this.ids.clear()
-    for (const [index, call] of allCalls.entries()) this.ids.set(call, allIds[index] as SqlValue)
+    for (const [index, call] of allCalls.entries()) this.ids.set(call, allIds[index] as ReservedId)
   }
 
   put(id: string, row: PredictedRow | null): void {

@@ -23,6 +23,8 @@ const triggers = {
   mariadb: `create trigger open_account after update on signup for each row insert into opened (id, n) select concat(new.id, '+'), 100 from dual where new.tag = 'own'`,
 }
 
+const waitingOnPostgres = 'select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
+
 async function start(engine: 'postgres' | 'mariadb', handlerTimeoutMs = 10_000) {
   const names = ['plain', 'signup', 'opened', 'fixed', 'child', 'price', 'second']
   const { handle, runExternal } = await openDatabase(
@@ -38,7 +40,7 @@ async function start(engine: 'postgres' | 'mariadb', handlerTimeoutMs = 10_000) 
   )
   const waiters =
     engine === 'postgres'
-      ? 'select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
+      ? waitingOnPostgres
       : `select 1 from information_schema.processlist, information_schema.global_status where db = database() and id <> connection_id()
           and info rlike 'for update|^update|^delete' and variable_name = 'innodb_row_lock_current_waits' and variable_value > 0`
   /** Takes a lock, and starts the commands. As soon as they wait for the lock, runs the other statements and commits. */
@@ -53,6 +55,33 @@ async function start(engine: 'postgres' | 'mariadb', handlerTimeoutMs = 10_000) 
   const valuesOf = async (name: string, id: string) => (await runExternal(`select n from ${name} where id = '${id}'`)).map(({ n }) => n)
   return { ...shop, handle, runExternal, whileWaiting, valuesOf }
 }
+
+it.skipIf(serverMissing('postgres') !== null).each([1, 2])(
+  'gives an id above the one that another program took under a lock of wave %i',
+  { timeout: 60_000 },
+  async (wave) => {
+    const schema =
+      'create table account (id int primary key); insert into account values (1), (2); create table entry (id serial primary key)'
+    const { handle, runExternal } = await openDatabase('postgres', schema)
+    const shop = await startSteps({
+      entry: table<{ id: number }>(handle, 'entry').key('id'),
+      account: table<{ id: number }>(handle, 'account').key('id'),
+    })
+    const takeId: Step = async ({ entry }) => accept(await entry.nextId())
+    const book: Step = async (tables) => {
+      for (let id = 1; id <= wave; id++) await tables.account.get(id)
+      return takeId(tables, null)
+    }
+    await runExternal(`begin; select from account where id = ${wave} for update`)
+    const results = shop.batch(takeId, book, takeId)
+    await vi.waitFor(async () => expect(await runExternal(waitingOnPostgres)).not.toEqual([]), { timeout: 20_000, interval: 2 })
+    const [taken] = await runExternal('insert into entry default values returning id')
+    await runExternal('commit')
+    const [first, booked, last] = (await results) as number[]
+    expect(booked).toBeGreaterThan(Math.max(first as number, taken?.['id'] as number))
+    expect(last).toBeGreaterThan(booked as number)
+  },
+)
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)

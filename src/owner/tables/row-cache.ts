@@ -85,6 +85,7 @@ export class RowCache {
     this.needsWave = false
     const writes = this.#log.send()
     const reads: Promise<() => void>[] = []
+    const reservations: [BoundTable, Lookup[]][] = []
     for (const [table, cache] of this.#tables) {
       if (cache.requested.length === 0) continue
       let finds = 0
@@ -95,11 +96,12 @@ export class RowCache {
       for (const lookups of groupBy(cache.requested, groupOf).values()) {
         const distinct = [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
         const { kind } = lookups[0]
-        if (kind === 'id') reads.push(this.#reserve(table, distinct))
+        if (kind === 'id') reservations.push([table, distinct])
         else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct))
       }
       cache.requested = []
     }
+    for (const [table, lookups] of reservations) reads.push(this.#reserve(table, lookups))
     // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
     for (const store of stores) store()
@@ -204,16 +206,18 @@ export class RowCache {
 
   async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
     const cache = this.#cacheOf(table)
-    const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, lookups.length)
-    const calls = lookups.map(({ id }) => id as string)
-    return () => cache.addIds(calls, ids.map(idValue))
+    // A database runs its statements in order, so the reservation comes after this wave's locks, unless another database has some.
+    const reservedAt = this.waves + ([...this.#tables.keys()].every(({ database }) => database === table.database) ? 0.5 : 0)
+    const calls = cache.callsToReserve(lookups)
+    const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, calls.length)
+    return () => cache.addIds(calls, ids.map(idValue), reservedAt)
   }
 }
 
 /** True if the command with this index has reserved the value as a new row id, by calling `nextId`. */
 function isReserved({ ids }: CachedTable, index: number, value: SqlValue | undefined): boolean {
   for (let nth = 0; ; nth++) {
-    const id = ids.get(reservationOf(index, nth))
+    const id = ids.get(reservationOf(index, nth))?.id
     if (id === undefined || id === value) return id !== undefined
   }
 }

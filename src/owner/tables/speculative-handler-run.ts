@@ -58,7 +58,7 @@ export class SpeculativeRun extends TableAccess {
   #resolvedCount = 0
   /** The last wave that locked a row which the handler has received. */
   #lockWave = 0
-  /** The number of reads before the handler received a row that it has created. That row is not locked until its write is sent. */
+  /** The number of reads before `get` returned a row that the handler has created. That row is not locked until its write is sent. */
   #readsBeforeOwnRow = Number.POSITIVE_INFINITY
   /** The number of reads before the handler got a stand-in. Later reads may have made-up keys, and never reach the database. */
   #realReadCount = Number.POSITIVE_INFINITY
@@ -151,7 +151,8 @@ export class SpeculativeRun extends TableAccess {
   nextId(table: BoundTable): Promise<unknown> {
     const nth = this.#idCalls?.get(table) ?? 0
     this.#idCalls = (this.#idCalls ?? new Map()).set(table, nth + 1)
-    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.#index, nth), after: 0 })
+    const after = table.isSerializable ? 0 : this.#lockWave
+    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.#index, nth), after })
   }
 
   protected override spend(work: number): void {
@@ -227,7 +228,8 @@ export class SpeculativeRun extends TableAccess {
         }
         row = rowAfter(write, row)
       }
-      if (found === null && row !== null) this.#recordOwnRow(table)
+      if (found === null && row !== null && !table.isSerializable)
+        this.#readsBeforeOwnRow = Math.min(this.#readsBeforeOwnRow, this.#reads.length)
       return row === null ? null : this.#copyOf(table, row)
     }
     const stored = found as readonly PredictedRow[]
@@ -235,12 +237,7 @@ export class SpeculativeRun extends TableAccess {
     if (own.length > 0 && stored.length > findRowsMax) return this.#fallBack('own-write', table)
     const rows = own.length === 0 ? stored : this.#withOwnWrites(lookup, stored, own)
     if (rows === null) return this.#fallBack('own-write', table)
-    if (own.some(({ shape }) => shape.createsRows)) this.#recordOwnRow(table)
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
-  }
-
-  #recordOwnRow({ isSerializable }: BoundTable): void {
-    if (!isSerializable) this.#readsBeforeOwnRow = Math.min(this.#readsBeforeOwnRow, this.#reads.length)
   }
 
   /** Returns true if a stored row has an id that this run got from `nextId`. */
@@ -320,9 +317,8 @@ export class SpeculativeRun extends TableAccess {
   }
 }
 
-/** Returns true if another transaction can still change the result of the read. */
-const isUnlocked = ({ lookup: { kind, table }, found }: Read): boolean =>
-  kind !== 'id' && (kind === 'find' || found === null || !table.isWritable)
+/** Returns true if another transaction can still outdate the result of the read. */
+const isUnlocked = ({ lookup: { kind, table }, found }: Read): boolean => kind !== 'get' || found === null || !table.isWritable
 
 /** Copies a mutable column value. Besides dates and bytes, a row can contain the objects that MySQL's driver returns for spatial columns. */
 function copyValue(value: Date | Uint8Array): Date | Uint8Array {
