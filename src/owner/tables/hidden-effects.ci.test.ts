@@ -176,6 +176,19 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     },
   )
 
+  it('runs a statement trigger that writes once for each command, despite triggersSet', async () => {
+    const shop = await startDocs(`create table audit (n int);
+      ${trigger('insert', 'insert into audit values (1); return new;').replace('each row', 'each statement')}`)
+    await shop.batch(
+      ...[2, 3].map(
+        (id): Step =>
+          ({ doc }) =>
+            doc.insert({ id }),
+      ),
+    )
+    expect(await shop.alone(async (_, { databases }) => accept((await databases.database.sql`select n from audit`).length))).toEqual([2])
+  })
+
   it('does not predict a default that has another type than its column', async () => {
     const { handle } = await openDatabase('postgres', "create table host (id int primary key, address text default '10.0.0.1'::inet)")
     const shop = await startSteps({ host: table<Row>(handle, 'host').key('id') })

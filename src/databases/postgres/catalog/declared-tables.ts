@@ -91,6 +91,10 @@ const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f 
       or prosrc ~* '\m(new|old)\s*:?=|\minto\s+(strict\s+)?(new|old)\M(?!\.)'
     else f.oid >= 16384 and prosrc <> 'moddatetime' end)`
 
+/** True if a trigger of the table `t` may write once for each statement, which several commands would share. */
+const writesPerStatement = `exists (select from pg_trigger join pg_proc f on f.oid = tgfoid
+  where tgrelid = any(oids) and tgtype & ${perRow} = 0 and tgtype & ${onInsert | onDelete | onUpdate} <> 0 and ${functionMayWrite})`
+
 /** True if the policies of the table `t` may skip the write of a visible row, or hide a written row. */
 const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
   and (polcmd <> '*' or polwithcheck is not null and pg_get_expr(polwithcheck, polrelid) is distinct from pg_get_expr(polqual, polrelid)))`
@@ -153,7 +157,8 @@ const describeQuery = (
   'changesSettings', ${writeChangesSettings},
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
   'rewritesWrites', relhasrules and relkind <> 'v',
-  'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip} or ${expressionUsesRows},
+  'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip}
+    or ${writesPerStatement} or ${expressionUsesRows},
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
