@@ -122,6 +122,22 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect(results.at(-1)).toBe(1)
     })
 
+    it.each([true, false])('writes after the lock of a row that is not stored yet (its own: %s)', async (isOwn) => {
+      const shop = await start(engine)
+      const create: Step = async ({ plain }) => void ((await plain.get('room')) ?? plain.insert({ id: 'room' }))
+      const add: Step = async ({ plain, child }) => {
+        if (isOwn) plain.upsert({ id: 'room' })
+        if (await plain.get('room')) child.add('a', { n: 1 })
+      }
+      await shop.whileWaiting(
+        "insert into plain (id) values ('room')",
+        () => shop.batch(({ child }) => child.add('b', { n: 1 }), ...(isOwn ? [] : [create]), add),
+        "insert into child values ('a', 5, 'room')",
+        "delete from plain where id = 'room'",
+      )
+      expect(await shop.valuesOf('child', 'a')).toEqual([6])
+    })
+
     it('does not overwrite a row that another program inserts after it was read as missing', async () => {
       const shop = await start(engine)
       const nothing: Step = () => {}

@@ -121,13 +121,13 @@ export class RowCache {
 
   /**
    * Applies the writes of an accepted command to the row cache, and adds them to the writes that will be sent to the
-   * database. `index` is the place of the command in its segment.
+   * database. `index` is the place of the command in its segment. If `keepsOrder` is true, no write overtakes an earlier one.
    */
-  commit(writes: readonly Write[], index: number): void {
+  commit(writes: readonly Write[], index: number, keepsOrder: boolean): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
     const lastWithEffects = writes.findLastIndex(({ shape }) => shape.sideEffectFallback !== null)
     for (const [nth, write] of writes.entries()) {
-      if (nth < lastWithEffects && write.shape.createsRows) this.#log.addBarrier()
+      if (keepsOrder || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
       this.#commitWrite(write, index)
     }
   }
@@ -206,8 +206,8 @@ export class RowCache {
 
   async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
     const cache = this.#cacheOf(table)
-    // A database runs its statements in order, so the reservation comes after this wave's locks, unless another database has some.
-    const reservedAt = this.waves + ([...this.#tables.keys()].every(({ database }) => database === table.database) ? 0.5 : 0)
+    // The database runs the reservation after this wave's locking reads.
+    const reservedAt = this.waves + 0.5
     const calls = cache.callsToReserve(lookups)
     const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, calls.length)
     return () => cache.addIds(calls, ids.map(idValue), reservedAt)

@@ -108,7 +108,7 @@ export class TableSegment {
       for (let reruns = 0; ; reruns++) {
         if (isValid && run.fallback === null && host.settle(command, run)) {
           if (this.#checkPoints.add(run.writes)) this.cache.addBarrier(host.checkDeferred)
-          this.cache.commit(run.writes, index)
+          this.cache.commit(run.writes, index, run.hasUnsentLock)
         }
         if (isValid && run.fallback?.reason !== 'unknown-value') break
         if (reruns === rerunsMax) {

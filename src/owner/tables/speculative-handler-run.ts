@@ -88,6 +88,11 @@ export class SpeculativeRun extends TableAccess {
     return this.#resolvedCount < this.#reads.length
   }
 
+  /** True if the handler has awaited the lock of a row whose insert is still buffered. */
+  get hasUnsentLock(): boolean {
+    return this.#lockWave > this.#cache.waves || this.#readsBeforeOwnRow !== Number.POSITIVE_INFINITY
+  }
+
   get isCurrent(): boolean {
     for (const { lookup, found } of this.#reads) if (found !== undefined && this.#cache.peek(lookup) !== found) return false
     return true
