@@ -135,7 +135,8 @@ export function table<R extends RowOf<R> = Row, New = Partial<R>>(
           'app-invalid',
           `The key of table '${name}' must name each column once, as in .key('id') or .key('post', 'fan').`,
         )
-      return Object.freeze({ ...declared, keyColumns: Object.freeze(columns) })
+      // The list is not frozen, because every table call loops over it, and V8 is slow to iterate a frozen array.
+      return Object.freeze({ ...declared, keyColumns: columns })
     },
   })
 }

@@ -25,6 +25,13 @@ interface Use {
   readonly time: number
 }
 
+interface KeyRead {
+  readonly table: BoundTable
+  readonly where: Row
+  /** The result of `idOf`, if the caller has it. */
+  readonly id?: string | null
+}
+
 export interface BlindWrite extends Use, Write {
   /** The number of rows that the database has written, or null if the write has not been sent. */
   count: number | null
@@ -99,10 +106,10 @@ export class MissingRows {
   }
 
   /** Records the result of a read by key, which was started at `time` and `lockCount`. */
-  recordRead(table: BoundTable, key: Row, isMissing: boolean, time: number, lockCount = this.lockCount): void {
+  recordRead({ table, where: key, id }: KeyRead, isMissing: boolean, time: number, lockCount = this.lockCount): void {
     if (table.isWritable && !isMissing) this.lockCount += 1
     if (!table.isWritable || table.isSerializable) return
-    const known = this.#record(table, key, isMissing, time)
+    const known = this.#record(table, key, isMissing, time, id)
     if (isMissing) known.locksAtMiss.set(nameOf(table, key), lockCount)
     known.hasReadNull ||= isMissing
     known.reserved?.delete(nameOf(table, key))
@@ -118,7 +125,7 @@ export class MissingRows {
     if (table.isWritable && rows.length > 0) this.lockCount += 1
     const known = this.#tables.get(table)
     if (known === undefined || known.misses.length === 0 || rows.length === 0) return
-    for (const row of rows) this.recordRead(table, row, false, time)
+    for (const row of rows) this.recordRead({ table, where: row }, false, time)
     known.createdAt = time + 1
   }
 
@@ -130,9 +137,8 @@ export class MissingRows {
     if (!wasRead && table.schema.autoIncrement === undefined) known.reserved = (known.reserved ?? new Set()).add(String(id))
   }
 
-  #record(table: BoundTable, values: Row, isMissing: boolean, time: number): KnownRows {
+  #record(table: BoundTable, values: Row, isMissing: boolean, time: number, id = idOf(table, table.key, values)): KnownRows {
     const known = entryOf(this.#tables, table, () => new KnownRows())
-    const id = idOf(table, table.key, values)
     const name = nameOf(table, values, id)
     if (!isMissing) known.lock(name, time)
     else if (time < (known.lockedAt.get(name) ?? Number.POSITIVE_INFINITY)) {
@@ -146,7 +152,8 @@ export class MissingRows {
   protect(write: Write, time: number): Write | BlindWrite | null {
     const { shape, values, id } = write
     const { table } = shape
-    const known = table.isSerializable ? this.#tables.get(table) : entryOf(this.#tables, table, () => new KnownRows())
+    const known =
+      table.isSerializable || table.key.length === 0 ? this.#tables.get(table) : entryOf(this.#tables, table, () => new KnownRows())
     const sent = known === undefined || shape.method === 'insert' ? write : this.#forKnownRows(write, known, time)
     if (sent === null) return null
     if (known !== undefined && sent.shape.method !== 'insert') known.hasChangedRows = true

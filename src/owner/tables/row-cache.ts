@@ -126,7 +126,8 @@ export class RowCache {
   commit(writes: readonly Write[], index: number, keepsOrder: boolean): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
     const lastWithEffects = writes.findLastIndex(({ shape }) => shape.sideEffectFallback !== null)
-    for (const [nth, write] of writes.entries()) {
+    for (let nth = 0; nth < writes.length; nth++) {
+      const write = writes[nth] as Write
       if (keepsOrder || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
       this.#commitWrite(write, index)
     }

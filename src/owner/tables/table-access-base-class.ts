@@ -86,7 +86,7 @@ export abstract class TableAccess {
       this.#foundRows += length
       this.spend(length)
       if (this.#foundRows > foundRowsMax) this.fail(limitError(`found more than ${foundRowsMax} rows`))
-    } else if (kind === 'get') this.missingRows.recordRead(table, read.where, result === null, writeCount, lockCount)
+    } else if (kind === 'get') this.missingRows.recordRead(read, result === null, writeCount, lockCount)
     else this.missingRows.recordId(table, result as SqlValue, writeCount)
   }
 

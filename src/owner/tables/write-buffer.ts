@@ -200,6 +200,7 @@ class StatementPlan {
 
 /** Returns true if a column of this key may get another value than the write gives it. */
 function isDerived({ table, method, set, added }: Write['shape'], name: string, key: readonly string[]): boolean {
+  if (method === 'insert') return table.computed.includes(name)
   const isNamed = (column: { readonly name: string }): boolean => column.name === name
   // An upsert may combine a stored row's value with new values of the key's other columns.
   const mayBeKept = method === 'upsert' && key.length > 1 && !table.key.includes(name) && !set.some(isNamed)
@@ -214,7 +215,8 @@ export function suppliedParentId({ parent, parentColumns }: ForeignKeyLink, { sh
 /** Returns the key of the parent row that a new child row refers to, or null if the row refers to no parent. */
 export function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, { shape, values }: Write): Record<string, Predicted> | null {
   const key: Record<string, Predicted> = {}
-  for (const [index, name] of columns.entries()) {
+  for (let index = 0; index < columns.length; index++) {
+    const name = columns[index] as string
     const column = isDerived(shape, name, columns) ? undefined : child.schema.columns.get(name)
     const value = values[name]
     const stored = column === undefined ? unknown : value === undefined ? column.defaultValue : column.store(value)
