@@ -60,6 +60,7 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
         { has_deferred: false, has_immediate: false, changes_settings: false },
       ]),
   ],
+  [/^select \(case when pg_my_temp_schema/, () => rowsOf('int4:int', [{ int4: 1 }])],
   [/^set constraints all /, () => ({ tag: 'SET CONSTRAINTS' })],
   [/^do \$\$ declare names text/, () => ({ tag: 'DO' })],
   [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
