@@ -48,7 +48,7 @@ export const withHistoryClock = (text: string): string => text.replaceAll('clock
 
 /** Returns a value without the parts that differ between any two servers: times, and the oid and version of a table. */
 function comparable(column: string, value: string | null | undefined): unknown {
-  if (column === 'facts') return { ...JSON.parse(String(value)), identity: '', version: '' }
+  if (column === 'facts') return { ...JSON.parse(String(value)), identity: '', version: '', triggersVersion: '' }
   return timeColumns.has(column) ? '' : value
 }
 

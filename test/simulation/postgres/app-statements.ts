@@ -57,7 +57,7 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
     /^select coalesce\(bool_or\(tginitdeferred\)/,
     () =>
       rowsOf('has_deferred:bool has_immediate:bool changes_settings:bool checked_tables:text', [
-        { has_deferred: false, has_immediate: false, changes_settings: false },
+        { has_deferred: false, has_immediate: false, changes_settings: false, checked_tables: '[]' },
       ]),
   ],
   [/^select \(case when pg_my_temp_schema/, () => rowsOf('int4:int', [{ int4: 1 }])],

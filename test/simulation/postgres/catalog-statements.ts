@@ -8,7 +8,7 @@ import { nonBlocking, registerParser, rowsOf } from './statement.ts'
 
 /**
  * Returns the catalog description of a table. The test in `confirm/` compares every field except `identity` and
- * `version` with a real server.
+ * the versions with a real server.
  */
 function factsOf(name: string, { key, columns }: AppTable): object {
   return {
@@ -24,7 +24,9 @@ function factsOf(name: string, { key, columns }: AppTable): object {
       isNotNull: column === key,
       defaultSql: null,
       isComputed: false,
+      baseType: null,
       mayReplaceDefault: true,
+      namesUserObject: null,
       isDefaultGuarded: false,
       labels: [],
       isExact: true,
@@ -39,7 +41,10 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     isLockable: true,
     cascades: false,
     deferred: null,
+    changesSettings: false,
+    readHasEffects: null,
     rewritesWrites: false,
+    needsFallback: false,
     hasRowSecurity: false,
     hidesRows: false,
     readsOtherRows: false,
@@ -48,7 +53,11 @@ function factsOf(name: string, { key, columns }: AppTable): object {
 }
 
 registerParser((text) => {
-  if (text.startsWith(versionCheck)) return nonBlocking(() => rowsOf('int4:int', [{ int4: 1 }]))
+  if (text.startsWith(versionCheck)) {
+    // The server names the column after the subquery that a guard has in its ELSE.
+    const column = text.includes('to_json(facts)') ? 'to_json' : 'int4'
+    return nonBlocking(() => rowsOf(`${column}:int`, [{ [column]: 1 }]))
+  }
   const [, hex] = /^select json_build_object\(\n {2}'identity'.*to_regclass\(convert_from\(decode\('(\w+)'/s.exec(text) ?? []
   if (hex === undefined) return null
   const name = Buffer.from(hex, 'hex').toString().replaceAll('"', '')

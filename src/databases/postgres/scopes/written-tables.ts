@@ -26,7 +26,7 @@ export const hasWrittenPart: PipelineStatement = {
  */
 export const temporaryTablesGuard: PipelineStatement = {
   text: `select (case when pg_my_temp_schema() = 0 then '1' when exists (${ownLocks} and ${isWriteLock} and coalesce(relpersistence, 't') = 't')
-    then 'a command that writes a temporary table must commit alone' end)::int`,
+    then 'a command that writes a temporary table must commit alone' else '1' end)::int`,
   values: [],
   cacheable: true,
   rows: true,
