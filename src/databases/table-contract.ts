@@ -9,6 +9,9 @@ import type { DatabaseHandle, ReadDatabase, SqlValue } from './contract.ts'
 export const unknown: unique symbol = Symbol('unknown')
 export type Predicted = SqlValue | typeof unknown
 
+/** Stands for a sequence whose name is computed. */
+export const anySequence = '*'
+
 export type NonNull = NonNullable<SqlValue>
 
 /** Describes how a column type stores and compares values. */
@@ -47,7 +50,7 @@ export interface ColumnSchema {
   store(value: SqlValue): Predicted
   /** The value that the column gets when a row is inserted without it. */
   readonly defaultValue: Predicted
-  /** The sequences that the default may advance, in lower case and without their schemas. */
+  /** The sequences that the default may advance, in lower case and without their schemas. See also `anySequence`. */
   readonly sequences: readonly string[]
   /** True if the database may set the column in any write, as it does for a generated column. */
   readonly isComputed: boolean
@@ -155,6 +158,8 @@ export interface TableSchema {
    * another table, or a default may use other rows.
    */
   readonly needsFallback?: boolean
+  /** True if a trigger may notice the order of the writes, because it writes, takes a number or reads the clock. */
+  readonly needsOrder?: boolean
 }
 
 export interface TableCatalog {
@@ -172,6 +177,11 @@ export interface TableCatalog {
   isOpenToOthers?(database: ReadDatabase, table: TableSchema): Promise<boolean>
   /** Returns true if reading the table or view may run a function that writes. The name may differ from the real one in case. */
   readMayWrite?(database: ReadDatabase, name: string): Promise<boolean>
+  /**
+   * Waits until the transactions that are prepared now, and may have written these tables, have ended. Rejects with
+   * 'row-locked' after the timeout for locks. Set if a locking read does not wait for their new rows.
+   */
+  awaitPrepared?(database: ReadDatabase, tables: readonly TableSchema[]): Promise<unknown>
   /** Reads the schema of a table. Resolves with null if the table does not exist. */
   describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
   /**

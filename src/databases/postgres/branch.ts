@@ -40,6 +40,8 @@ import {
 } from './system-tables/statements.ts'
 import { mergeRowResults } from './methods/partial-indexes.ts'
 import { withPlainTimes } from './catalog/time-defaults.ts'
+import { isCatalogQuery } from '../sql/table-schema.ts'
+import { isPreparedWait } from './catalog/prepared-writers.ts'
 import { locksRowsOf } from './catalog/view-locks.ts'
 import { unlockedViewError } from '../sql/validate-sql-input.ts'
 import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
@@ -531,7 +533,7 @@ export class PostgresBranch implements Branch {
   #runSql(call: SqlCall): Promise<Row[] | number> {
     const { orm } = call
     return this.#send(
-      !isPlainRead(call.parts),
+      !isPlainRead(call.parts) && !(isCatalogQuery(call.parts) && isPreparedWait(call.parts[0] ?? '')),
       async () => {
         const statement = this.#methods.sql(call)
         if (orm?.savepoint === 'rollback') this.#lockToken = {}

@@ -36,7 +36,12 @@ function createOptionsCheck(
   }
 }
 
-export const checkSelectOptions = createOptionsCheck('selectIn()', { columns: columnList, lock: boolean }, ['keepsKeys', 'limit', 'rowKey'])
+export const checkSelectOptions = createOptionsCheck('selectIn()', { columns: columnList, lock: boolean }, [
+  'keepsKeys',
+  'limit',
+  'rowKey',
+  'waitsForWriters',
+])
 export const checkInsertOptions = createOptionsCheck('insertMany()', { onConflict, returning: columnList }, ['schema'])
 export const checkUpsertOptions = createOptionsCheck('upsertMany()', { add: columnList, insertOnly: columnList, returning: columnList }, [
   'locksRows',

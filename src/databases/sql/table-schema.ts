@@ -1,7 +1,7 @@
 /** Contains the engine-independent code for describing a table's schema. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ReadDatabase, Row, SqlValue } from '../contract.ts'
-import { type ColumnSchema, type Predicted, unknown, type ValueType } from '../table-contract.ts'
+import { anySequence, type ColumnSchema, type Predicted, unknown, type ValueType } from '../table-contract.ts'
 
 export interface ColumnMetadata {
   readonly name: string
@@ -58,7 +58,8 @@ export function columnSchemasOf(
 }
 
 function sequencesIn(defaultSql: string, own: string | null): string[] {
-  const called = Array.from(defaultSql.matchAll(/\bnextval\(+(.*?)(?:::|\))/gi), ([, name = '']) => name)
+  const calls = /\bnextval\((?:('[^']*')::regclass\)|((?:`[^`]*`\.?)+)\))?|\b(uuid_short)\(/gi
+  const called = Array.from(defaultSql.matchAll(calls), ([, literal, quoted, counter]) => literal ?? quoted ?? counter ?? anySequence)
   return (own === null ? called : [own, ...called]).map((name) => withoutQuotes(name).replace(/.*\./, '').toLowerCase())
 }
 

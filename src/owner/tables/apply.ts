@@ -160,6 +160,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     timeoutMsOf,
     roundTrip,
     checkDeferred: async () => batch.endScope?.(false),
+    awaitPrepared: layout.awaitPrepared,
     skips: (command) => skipIfHeldBack(attempt, command),
     mustRunAlone: ({ entry }, fallback) => attempt.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(attempt, command, run),

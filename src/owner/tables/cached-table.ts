@@ -11,7 +11,8 @@
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
-import { type BoundTable, idOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import { type BoundTable, reliesOnLocks } from './bound-table.ts'
+import { idOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { sortByKey } from './key-order.ts'
 import { hasUnknown, type Lookup, type LookupResult, matchIdOf, sortReservations, statementOf, textOf } from './lookups.ts'
 import type { Write } from './row-writes.ts'
@@ -54,8 +55,6 @@ export class CachedTable {
   readonly #readAt = new Map<string, number>()
   /** The keys that were deleted without a lock, so that they may or may not have had a row. */
   readonly #deletedUnread = new Set<string>()
-  /** The wave that sends each new row. */
-  readonly #insertedAt = new Map<string, number>()
   readonly #table: BoundTable
   readonly #onIndexDropped: () => void
 
@@ -86,24 +85,25 @@ export class CachedTable {
   }
 
   /**
-   * Returns the last wave that locked one of the rows of a cached result, or 0. A new row counts only for `get`, with which
-   * handlers lock a parent. Until that row is sent, another transaction can insert it, use its lock, and delete it again.
+   * Returns the last wave that locked one of the rows of a cached result, or 0. A new row is locked by the wave that sends it.
+   * Until then, another transaction can insert that row, use its lock, and delete it again.
    */
   lockWaveOf({ kind, id }: Lookup, found: LookupResult): number {
     if (kind === 'id' || found === null || !this.#table.isWritable) return 0
     if (kind === 'find')
       return (found as PredictedRow[]).reduce((last, row) => Math.max(last, this.#lockedAt.get(nameOf(this.#table, row)) ?? 0), 0)
-    const name = id !== null && this.verbatim.size === 0 ? id : nameOf(this.#table, found as PredictedRow)
-    return this.#insertedAt.get(name) ?? this.#lockedAt.get(name) ?? 0
+    return this.#lockedAt.get(id !== null && this.verbatim.size === 0 ? id : nameOf(this.#table, found as PredictedRow)) ?? 0
   }
 
-  /** Records the lock that a write will take on a row that is not locked yet. `wave` will send the write. */
-  predictLock({ shape: { method, createsRows } }: Write, id: string, wave: number): void {
+  /**
+   * Records the lock that a write will take on a row that is not locked yet. `wave` will send the write. No other
+   * transaction asks for the lock of a new id from `nextId`.
+   */
+  predictLock({ shape: { method, createsRows } }: Write, id: string, wave: number, isNewId: boolean): void {
     if (method === 'delete') this.#deletedUnread.add(id)
     // An upsert that changes no column may leave a stored row unlocked.
     if (!createsRows || (method === 'upsert' && this.rows.get(id) !== null)) return
-    this.#lockedAt.set(id, this.#deletedUnread.has(id) ? wave : 0)
-    if (!this.#table.isSerializable) this.#insertedAt.set(id, wave)
+    this.#lockedAt.set(id, this.#deletedUnread.has(id) || (reliesOnLocks(this.#table) && !isNewId) ? wave : 0)
   }
 
   /**

@@ -5,61 +5,17 @@
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
-import {
-  type ColumnSchema,
-  type ForeignKey,
-  type Predicted,
-  type TableCatalog,
-  type TableSchema,
-  unknown,
-} from '../../databases/table-contract.ts'
+import { type ColumnSchema, type ForeignKey, type Predicted, type TableSchema, unknown } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
 import type { InsertTimes } from './insert-times.ts'
+import { markIfSpanning, preparedWaitOf } from './locks-across-databases.ts'
 import type { DeclaredTable, TableSchemas } from './schemas.ts'
-
-export interface BoundTable {
-  /** Identifies the database, the table and the key, also across groups of commands. */
-  readonly id: string
-  readonly databaseName: string
-  readonly database: Database
-  readonly catalog: TableCatalog
-  readonly schema: TableSchema
-  readonly key: readonly string[]
-  /** True if any of the table commands that are applied together may write to the table. Then reads lock their rows. */
-  readonly isWritable: boolean
-  /** True if the database itself keeps a transaction from missing or overwriting the rows that another transaction inserts. */
-  readonly isSerializable: boolean
-  /** The columns that the database may set in any write. */
-  readonly computed: readonly string[]
-  /**
-   * Set if every write to this table may have side effects on any row of any table. The value is the reason for the
-   * resulting fallback. Null if there are no such side effects.
-   */
-  anyWriteFallback: Fallback | null
-  /**
-   * Set if deleting a row, or changing a unique or foreign key column, may have side effects on any row of any table.
-   * The value is the reason for the resulting fallback. Null if there are no such side effects.
-   */
-  relatedWriteFallback: Fallback | null
-  /** The same for a change of any other indexed column. See `TableCatalog.hidesChildTables`. */
-  indexWriteFallback: Fallback | null
-  /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
-  readonly links: ForeignKeyLink[]
-  /** The columns whose default advances a sequence that another of these tables uses too. */
-  readonly sharedSequenceColumns: string[]
-  readonly insertTimes: InsertTimes
-}
-
-export interface ForeignKeyLink {
-  readonly child: BoundTable
-  readonly columns: readonly string[]
-  readonly parent: BoundTable
-  readonly parentColumns: readonly string[]
-}
+import { linkSequences } from './shared-sequences.ts'
 
 export interface Binding {
   readonly name: string
@@ -78,6 +34,7 @@ export class BoundTables {
   readonly triggerMayTakeId: boolean
   /** Set if one of the tables keeps the commands from being batched at all. */
   readonly unbatchedFallback: Fallback | null
+  readonly awaitPrepared: (() => Promise<unknown>) | null
   readonly #tables: readonly BoundTable[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
@@ -89,6 +46,7 @@ export class BoundTables {
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)
     this.unbatchedFallback = unbatchedFallbackOf(tables)
+    this.awaitPrepared = preparedWaitOf(tables)
     this.#tables = tables
     this.#bindings = bindings
   }
@@ -118,12 +76,11 @@ export class BoundTables {
     }
     const bound = bind([...described.values()])
     for (const command of commands) {
+      if (bindings.has(command)) continue
       const named = Object.entries(command.options.tables ?? {})
-      if (!bindings.has(command))
-        bindings.set(
-          command,
-          named.map(([name, declared]) => ({ name, declared, table: bound.get(declared) as BoundTable })),
-        )
+      const own = named.map(([name, declared]) => ({ name, declared, table: bound.get(declared) as BoundTable }))
+      bindings.set(command, own)
+      markIfSpanning(own.map(({ table }) => table))
     }
     return new BoundTables([...new Set(bound.values())], bindings)
   }
@@ -236,12 +193,15 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     key,
     isWritable,
     isSerializable,
+    spansDatabases: false,
     computed,
     anyWriteFallback,
     relatedWriteFallback: null,
     indexWriteFallback: null,
     links: [],
     sharedSequenceColumns: [],
+    idSource: null,
+    idDefaults: [],
     insertTimes,
   }
 }
@@ -260,14 +220,6 @@ function linkForeignKeys(tables: readonly BoundTable[]): void {
       }
     }
   }
-}
-
-function linkSequences(tables: readonly BoundTable[]): void {
-  const uses = tables.flatMap((table) =>
-    [...table.schema.columns.values()].flatMap(({ name, sequences }) => sequences.map((sequence) => ({ table, name, sequence }))),
-  )
-  for (const { table, name, sequence } of uses)
-    if (uses.some((other) => other.sequence === sequence && other.table !== table)) table.sharedSequenceColumns.push(name)
 }
 
 /**

@@ -7,7 +7,8 @@
  * may be pending. After a check, the settings that triggers have made are undone.
  */
 import { entryOf } from '../../std/collections/entry-of.ts'
-import { type BoundTable, type ForeignKeyLink, idOf } from './declared-table-registry.ts'
+import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
+import { idOf } from './declared-table-registry.ts'
 import type { Write } from './row-writes.ts'
 import { parentKeyOf, suppliedParentId } from './write-buffer.ts'
 

@@ -1,7 +1,8 @@
 /** Remembers the *hot* rows of a segment, which it wrote more than once, as guesses for the next segment that uses their table. */
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
-import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
+import type { PredictedRow } from './declared-table-registry.ts'
 
 const latest = new WeakMap<TableSchema, ReadonlyMap<string, PredictedRow>>()
 

@@ -1,7 +1,8 @@
 /** Describes a handler's read as a request to the row cache, and decides which rows match it. */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
-import { type BoundTable, idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
+import { idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import type { Write } from './row-writes.ts'
 import type { ReadCall } from './table-access-base-class.ts'
 

@@ -14,7 +14,8 @@
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
-import { type BoundTable, idOf, nameOf } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
+import { idOf, nameOf } from './declared-table-registry.ts'
 import { leavesRowUnlocked, shapeOf, type Write } from './row-writes.ts'
 import { LastUse } from './write-buffer.ts'
 

@@ -105,13 +105,19 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect([results.at(-1), await shop.valuesOf('child', 'b')]).toEqual([[1, 5, 7], [6]])
     })
 
-    it.each([true, false])('reads after the lock of a row that is not stored yet (its own: %s)', async (isOwn) => {
+    it.each([
+      ['get', true],
+      ['get', false],
+      ['find', true],
+      ['find', false],
+    ])('reads after the lock of a row that is not stored yet (%s, its own: %s)', async (method, isOwn) => {
       const shop = await start(engine)
       const create: Step = async ({ plain, child }) =>
         void ((await Promise.all([plain.get('room'), child.find({ tag: 'room' })])) && plain.insert({ id: 'room' }))
       const count: Step = async (tables) => {
-        if (isOwn) tables.plain.upsert({ id: 'room' })
-        return (await tables.plain.get('room')) && accept((await tables.child.find({ tag: 'room' })).length)
+        if (isOwn) tables.plain[method === 'get' ? 'upsert' : 'insert']({ id: 'room' })
+        await (method === 'get' ? tables.plain.get('room') : tables.plain.find({ id: 'room' }))
+        return accept((await tables.child.find({ tag: 'room' })).length)
       }
       const results = await shop.whileWaiting(
         "insert into plain (id) values ('room')",

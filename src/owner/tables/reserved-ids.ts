@@ -13,7 +13,8 @@ import type { Row } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runAgain } from '../failures/retry-policy.ts'
-import { type BoundTable, nameOf } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
+import { nameOf } from './declared-table-registry.ts'
 import { keyOf, select, type Write } from './row-writes.ts'
 
 const gapMin = 8

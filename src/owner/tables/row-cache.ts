@@ -10,12 +10,14 @@ import { groupBy } from '../../std/collections/group-by.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import { CachedTable } from './cached-table.ts'
-import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
+import type { PredictedRow } from './declared-table-registry.ts'
 import { HotRows } from './hot-rows.ts'
 import { hasUnknown, type Lookup, type LookupResult, mayMove, reservationOf, statementOf, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
 import { needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
+import { idSourceOf, idSourcesAdvancedBy } from './shared-sequences.ts'
 import { findRowsMax } from './table-handle.ts'
 import { WriteLog } from './write-buffer.ts'
 
@@ -37,11 +39,17 @@ export class RowCache {
   readonly #tables = new Map<BoundTable, CachedTable>()
   readonly #log = new WriteLog()
   readonly #hotRows = new HotRows()
+  readonly #awaitPrepared: (() => Promise<unknown>) | null
   #rowsRead = 0
+
+  /** `awaitPrepared` runs before the statements that follow a wave. See `locks-across-databases.ts`. */
+  constructor(awaitPrepared: (() => Promise<unknown>) | null) {
+    this.#awaitPrepared = awaitPrepared
+  }
 
   /** Returns the cached result of a row lookup, or undefined if the rows must first be read from the database. */
   peek(lookup: Lookup): LookupResult | undefined {
-    return this.#cacheOf(lookup.table).peek(lookup)
+    return this.#cacheFor(lookup).peek(lookup)
   }
 
   /** See `CachedTable.lockWaveOf`. */
@@ -51,7 +59,7 @@ export class RowCache {
 
   /** Adds the lookup to the next database round trip, unless its result is cached and fresh, in which case it returns true. */
   request(lookup: Lookup): boolean {
-    const cache = this.#cacheOf(lookup.table)
+    const cache = this.#cacheFor(lookup)
     const found = cache.peek(lookup)
     if (found !== undefined && cache.isFresh(lookup, found)) return true
     cache.requested.push(lookup)
@@ -70,6 +78,16 @@ export class RowCache {
     const row = this.waves > 0 || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#hotRows.guess(table, id)
     this.needsWave ||= row !== undefined
     return row
+  }
+
+  /** True if the row's key is an id that the command with this index has got from `nextId`. */
+  isNewId(table: BoundTable, index: number, row: PredictedRow): boolean {
+    const { ids } = this.#cacheOf(idSourceOf(table))
+    for (let nth = 0; ids.size > 0; nth++) {
+      const id = ids.get(reservationOf(index, nth))?.id
+      if (id === undefined || id === row[table.key[0] as string]) return id !== undefined
+    }
+    return false
   }
 
   clearRequested(): void {
@@ -105,6 +123,7 @@ export class RowCache {
     // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
     for (const store of stores) store()
+    if (this.#awaitPrepared !== null) this.#log.addBarrier(this.#awaitPrepared)
     if (this.#rowsRead > segmentRowsMax)
       throw new HeadraceError('table-limit', `The handler read more than ${segmentRowsMax} rows. Split the work into several commands.`)
   }
@@ -125,7 +144,7 @@ export class RowCache {
    */
   commit(writes: readonly Write[], index: number, keepsOrder: boolean): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
-    const lastWithEffects = writes.findLastIndex(({ shape }) => shape.sideEffectFallback !== null)
+    const lastWithEffects = writes.findLastIndex(({ shape }) => shape.keepsPlace)
     for (let nth = 0; nth < writes.length; nth++) {
       const write = writes[nth] as Write
       if (keepsOrder || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
@@ -140,17 +159,11 @@ export class RowCache {
     const cache = this.#cacheOf(table)
     const isLocked = id !== null && cache.isLocked(id)
     if (!isLocked && needsLock(write) && !(shape.createsRows && id !== null && cache.rows.get(id) === null)) this.#log.lockFirst(write)
-    if (!isLocked && id !== null && shape.sideEffectFallback === null) cache.predictLock(write, id, this.waves + 1)
-    if (
-      shape.createsRows &&
-      cache.ids.size > 0 &&
-      table.schema.sequences === null &&
-      !isReserved(cache, index, values[table.key[0] as string])
-    ) {
-      // The inserted row may have taken an id that a later command has reserved with `nextId`.
-      cache.ids.clear()
-      this.#blameWrite(table)
-    }
+    const isNewId = shape.createsRows && this.isNewId(table, index, values)
+    if (!isLocked && id !== null && shape.sideEffectFallback === null) cache.predictLock(write, id, this.waves + 1, isNewId)
+    // The new row may take an id that a later command has reserved, or a number above that id.
+    if (shape.createsRows && table.schema.sequences === null && !isNewId) this.#dropIds(table)
+    if (shape.createsRows) for (const source of idSourcesAdvancedBy(table, values)) this.#dropIds(source)
     if (cache.verbatim.size > 0 || (id === null && table.key.length > 0)) {
       cache.verbatim.clear()
       this.lastEvictionReason = { reason: 'key-comparison', table: table.schema.name, detail: null }
@@ -192,13 +205,25 @@ export class RowCache {
     return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable(table, () => this.#blameWrite(table)))
   }
 
+  #cacheFor({ kind, table }: Lookup): CachedTable {
+    return this.#cacheOf(kind === 'id' ? idSourceOf(table) : table)
+  }
+
+  #dropIds(table: BoundTable): void {
+    const { ids } = this.#cacheOf(table)
+    if (ids.size === 0) return
+    ids.clear()
+    this.#blameWrite(table)
+  }
+
   #blameWrite({ schema }: BoundTable): void {
     this.lastEvictionReason = { reason: 'dependent-read', table: schema.name, detail: null }
   }
 
   async #read(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
     const wheres = lookups.map(({ where }) => where)
-    const rows = await select(table, wheres, lookups[0]?.kind === 'find' ? findRowsMax + 1 : undefined)
+    const followsLock = table.spansDatabases && this.waves > 1
+    const rows = await select(table, wheres, lookups[0]?.kind === 'find' ? findRowsMax + 1 : undefined, followsLock)
     return () => {
       this.#rowsRead += rows.length
       this.#cacheOf(table).store(lookups, rows, this.waves)
@@ -207,19 +232,11 @@ export class RowCache {
 
   async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
     const cache = this.#cacheOf(table)
-    // The database runs the reservation after this wave's locking reads.
-    const reservedAt = this.waves + 0.5
+    // The database runs the reservation after its own locking reads of this wave.
+    const reservedAt = this.waves + (table.spansDatabases ? 0 : 0.5)
     const calls = cache.callsToReserve(lookups)
     const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, calls.length)
     return () => cache.addIds(calls, ids.map(idValue), reservedAt)
-  }
-}
-
-/** True if the command with this index has reserved the value as a new row id, by calling `nextId`. */
-function isReserved({ ids }: CachedTable, index: number, value: SqlValue | undefined): boolean {
-  for (let nth = 0; ; nth++) {
-    const id = ids.get(reservationOf(index, nth))?.id
-    if (id === undefined || id === value) return id !== undefined
   }
 }
 

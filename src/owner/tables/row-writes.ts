@@ -6,7 +6,8 @@ import type { InternalSelectOptions, ReadDatabase, Row, SqlValue } from '../../d
 import { bufferedRows } from '../../databases/sql/database-method-calls.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
-import type { BoundTable, PredictedRow } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
+import type { PredictedRow } from './declared-table-registry.ts'
 import { recordStandIns, standInsOf } from './stand-ins.ts'
 
 export type WriteMethod = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
@@ -30,6 +31,8 @@ export interface WriteShape {
   readonly isRelated: boolean
   /** Non-null if the write has side effects that may change any row of any table. The value is the reason for the resulting fallback. */
   readonly sideEffectFallback: Fallback | null
+  /** True if the write needs a statement of its own, in its original place, because a trigger may notice the order. */
+  readonly keepsPlace: boolean
   /** True if the write may be merged with other writes to its row, because the database does not need to see each intermediate version. */
   readonly isMergeable: boolean
   /** See `missing-rows.ts`. */
@@ -115,6 +118,7 @@ function newShape(
     createsRows: method === 'insert' || method === 'upsert',
     isRelated,
     sideEffectFallback,
+    keepsPlace: sideEffectFallback !== null || schema.needsOrder === true,
     isMergeable,
     isTrial: false,
   }
@@ -248,8 +252,9 @@ export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
 }
 
 /** Reads the rows that match any condition in `wheres`. All conditions must name the same columns. */
-export function select({ database, schema, key, isWritable }: ReadTable, wheres: readonly Row[], limit?: number): Promise<Row[]> {
-  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key }
+export function select(table: ReadTable, wheres: readonly Row[], limit?: number, waitsForWriters = false): Promise<Row[]> {
+  const { database, schema, key, isWritable } = table
+  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key, waitsForWriters }
   return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
 }
 

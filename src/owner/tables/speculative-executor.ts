@@ -64,6 +64,8 @@ export interface SegmentHost {
   roundTrip(start: () => Promise<void>): Promise<void>
   /** Checks the deferred constraints after the statements that have been started so far. */
   checkDeferred(): Promise<void>
+  /** See `locks-across-databases.ts`. */
+  readonly awaitPrepared: (() => Promise<unknown>) | null
 }
 
 /** If called after an `await`, resolves once all pending promise callbacks have run. It does not yield to the event loop. */
@@ -72,7 +74,7 @@ const handlersIdle = (): Promise<void> => new Promise((resolve) => process.nextT
 const nextMicrotask = Promise.resolve()
 
 export class TableSegment {
-  readonly cache = new RowCache()
+  readonly cache: RowCache
   readonly #checkPoints = new DeferredCheckPoints()
   readonly #host: SegmentHost
   /**
@@ -87,6 +89,7 @@ export class TableSegment {
 
   constructor(host: SegmentHost) {
     this.#host = host
+    this.cache = new RowCache(host.awaitPrepared)
   }
 
   /**

@@ -18,11 +18,13 @@ import type { Fallback } from '../costs/handler-time-accounting.ts'
 import { TableAccess, warnOfLateUse } from './table-access-base-class.ts'
 import { sortByKey } from './key-order.ts'
 import { findRowsMax, tooManyRows } from './table-handle.ts'
-import { type BoundTable, idOf, type PredictedRow } from './declared-table-registry.ts'
+import { type BoundTable, reliesOnLocks } from './bound-table.ts'
+import { idOf, type PredictedRow } from './declared-table-registry.ts'
 import { type LookupResult, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, reservationOf } from './lookups.ts'
 import type { RowCache } from './row-cache.ts'
 import { MissingRows } from './missing-rows.ts'
 import { idTextOf, isGeneratedByEngine, isSameTable } from './reserved-ids.ts'
+import { idSourceOf, idSourcesAdvancedBy } from './shared-sequences.ts'
 import { standInsOf } from './stand-ins.ts'
 import { isCertain, rowAfter, type Write } from './row-writes.ts'
 
@@ -58,7 +60,7 @@ export class SpeculativeRun extends TableAccess {
   #resolvedCount = 0
   /** The last wave that locked a row which the handler has received. */
   #lockWave = 0
-  /** The number of reads before `get` returned a row that the handler has created. That row is not locked until its write is sent. */
+  /** The number of reads before one returned a row that the handler has created. That row is not locked until its write is sent. */
   #readsBeforeOwnRow = Number.POSITIVE_INFINITY
   /** The number of reads before the handler got a stand-in. Later reads may have made-up keys, and never reach the database. */
   #realReadCount = Number.POSITIVE_INFINITY
@@ -154,9 +156,10 @@ export class SpeculativeRun extends TableAccess {
   }
 
   nextId(table: BoundTable): Promise<unknown> {
-    const nth = this.#idCalls?.get(table) ?? 0
-    this.#idCalls = (this.#idCalls ?? new Map()).set(table, nth + 1)
-    const after = table.isSerializable ? 0 : this.#lockWave
+    const source = idSourceOf(table)
+    const nth = this.#idCalls?.get(source) ?? 0
+    this.#idCalls = (this.#idCalls ?? new Map()).set(source, nth + 1)
+    const after = reliesOnLocks(table) ? this.#lockWave : 0
     return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.#index, nth), after })
   }
 
@@ -166,7 +169,10 @@ export class SpeculativeRun extends TableAccess {
   }
 
   protected accept(write: Write): void {
-    if (this.#mayChangeRowOfTrigger(write) || this.#mayReadSequence(write)) this.#fallBack('own-write', write.shape.table)
+    const { table } = write.shape
+    // Two databases get their statements at the same time, so the write could overtake the insert that takes the lock.
+    const mayOvertakeLock = table.spansDatabases && this.hasUnsentLock
+    if (mayOvertakeLock || this.#mayChangeRowOfTrigger(write) || this.#mayReadSequence(write)) this.#fallBack('own-write', table)
     else this.writes.push(write)
   }
 
@@ -210,6 +216,8 @@ export class SpeculativeRun extends TableAccess {
       const isOnTable = write.shape.table === table
       if (write.shape.sideEffectFallback !== null || (isOnTable && (write.id === null || lookup.id === null)))
         return this.#fallBack('own-write', write.shape.table)
+      if (kind === 'id' && write.shape.createsRows && idSourcesAdvancedBy(write.shape.table, write.values).includes(idSourceOf(table)))
+        return this.#fallBack('own-write', table)
       if (isOnTable && (kind !== 'get' || write.id === lookup.id)) own.push(write)
     }
     if (kind === 'id' && isGeneratedByEngine(table)) {
@@ -233,8 +241,7 @@ export class SpeculativeRun extends TableAccess {
         }
         row = rowAfter(write, row)
       }
-      if (found === null && row !== null && !table.isSerializable)
-        this.#readsBeforeOwnRow = Math.min(this.#readsBeforeOwnRow, this.#reads.length)
+      if (found === null && row !== null) this.#recordOwnRow(table, row)
       return row === null ? null : this.#copyOf(table, row)
     }
     const stored = found as readonly PredictedRow[]
@@ -242,7 +249,16 @@ export class SpeculativeRun extends TableAccess {
     if (own.length > 0 && stored.length > findRowsMax) return this.#fallBack('own-write', table)
     const rows = own.length === 0 ? stored : this.#withOwnWrites(lookup, stored, own)
     if (rows === null) return this.#fallBack('own-write', table)
+    if (own.length > 0) {
+      const storedIds = new Set(stored.map((row) => idOf(table, table.key, row)))
+      for (const row of rows) if (!storedIds.has(idOf(table, table.key, row))) this.#recordOwnRow(table, row)
+    }
     return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
+  }
+
+  #recordOwnRow(table: BoundTable, row: PredictedRow): void {
+    if (reliesOnLocks(table) && !this.#cache.isNewId(table, this.#index, row))
+      this.#readsBeforeOwnRow = Math.min(this.#readsBeforeOwnRow, this.#reads.length)
   }
 
   /** Returns true if a stored row has an id that this run got from `nextId`. */

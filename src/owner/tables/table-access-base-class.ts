@@ -8,7 +8,7 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 import { isThenable } from '../../std/async/thenable.ts'
-import type { BoundTable } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
 import type { MissingRows } from './missing-rows.ts'
 import type { Write } from './row-writes.ts'
 

@@ -8,29 +8,30 @@ import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
-import type { Binding, BoundTable } from './declared-table-registry.ts'
+import type { BoundTable } from './bound-table.ts'
+import type { Binding } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
+import { preparedWaitOf } from './locks-across-databases.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
 import { ReservedIds } from './reserved-ids.ts'
 import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write } from './row-writes.ts'
 
-const directReader: TableReader<ReadTable> = {
-  async get(table, key) {
-    const [row] = await select(table, [key])
-    return row === undefined ? null : Object.freeze(row)
-  },
-  async find(table, where) {
-    const rows = await select(table, [where], findRowsMax + 1)
-    if (rows.length > findRowsMax) throw tooManyRows(table.schema.name, where)
-    return sortByKey(rows, table).map((row) => Object.freeze(row))
-  },
+async function getRow(table: ReadTable, key: Row, followsLock = false): Promise<Row | null> {
+  const [row] = await select(table, [key], undefined, followsLock)
+  return row === undefined ? null : Object.freeze(row)
+}
+
+async function findRows(table: ReadTable, where: Row, followsLock = false): Promise<Row[]> {
+  const rows = await select(table, [where], findRowsMax + 1, followsLock)
+  if (rows.length > findRowsMax) throw tooManyRows(table.schema.name, where)
+  return sortByKey(rows, table).map((row) => Object.freeze(row))
 }
 
 /** A query may end with the first of several failed reads, and never await the others. */
 const queryReader: TableReader<ReadTable> = {
-  get: (table, key) => allowUnawaited(directReader.get(table, key)),
-  find: (table, where) => allowUnawaited(directReader.find(table, where)),
+  get: (table, key) => allowUnawaited(getRow(table, key)),
+  find: (table, where) => allowUnawaited(findRows(table, where)),
 }
 
 /** Creates the read-only table handles for a query. */
@@ -55,7 +56,7 @@ export async function runDirectly<T>(
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
   const missingRows = new MissingRows(hasSql || bindings.some(({ table }) => table.schema.readHasEffects === true), reruns.isTrial)
-  const access = new DirectAccess(missingRows, reruns)
+  const access = new DirectAccess(missingRows, reruns, preparedWaitOf(bindings.map(({ table }) => table)))
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
@@ -89,10 +90,12 @@ class DirectAccess extends TableAccess {
   readonly ids: ReservedIds
   readonly #reruns: Reruns
   readonly #usedTables = new Set<BoundTable>()
+  readonly #awaitPrepared: (() => Promise<unknown>) | null
   #pendingReads = 0
 
-  constructor(missingRows: MissingRows, reruns: Reruns) {
+  constructor(missingRows: MissingRows, reruns: Reruns, awaitPrepared: (() => Promise<unknown>) | null) {
     super(missingRows)
+    this.#awaitPrepared = awaitPrepared
     this.#reruns = reruns
     this.ids = new ReservedIds(reruns.ids)
   }
@@ -102,11 +105,11 @@ class DirectAccess extends TableAccess {
   }
 
   get(table: BoundTable, key: Row): Promise<unknown> {
-    return this.#read({ kind: 'get', table, where: key }, () => directReader.get(table, key))
+    return this.#read({ kind: 'get', table, where: key }, () => getRow(table, key, this.#followsLock(table)))
   }
 
   find(table: BoundTable, where: Row): Promise<unknown> {
-    return this.#read({ kind: 'find', table, where }, () => directReader.find(table, where))
+    return this.#read({ kind: 'find', table, where }, () => findRows(table, where, this.#followsLock(table)))
   }
 
   nextId(table: BoundTable): Promise<unknown> {
@@ -137,6 +140,10 @@ class DirectAccess extends TableAccess {
     }
   }
 
+  #followsLock(table: BoundTable): boolean {
+    return table.spansDatabases && this.missingRows.lockCount > 0
+  }
+
   /**
    * A failed read terminates this execution of the handler, as it does for batched handlers. So the handler cannot
    * catch the error and go on to accept or reject the command.
@@ -154,6 +161,7 @@ class DirectAccess extends TableAccess {
           this.recordResult(call, writeCount, lockCount, value)
           if (call.kind === 'find') this.missingRows.recordFound(call.table, value as Row[], this.writeCount)
           if (this.isOver) return
+          if (this.missingRows.lockCount > lockCount) this.#awaitPrepared?.().catch(() => undefined)
           if (call.kind !== 'id') this.ids.afterRead(call.table, [value ?? []].flat() as Row[])
           resolve(value)
         },

@@ -7,13 +7,13 @@
 import type { Database, Row } from '../../databases/contract.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
-import { type BoundTable, idOf, type ForeignKeyLink } from './declared-table-registry.ts'
+import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
+import { idOf } from './declared-table-registry.ts'
 import { HiddenChildOrder } from './hidden-children.ts'
 import { isCertain, lockRows, mergeWrites, type WriteShape, sendWrites, type Write } from './row-writes.ts'
 
 /** No other write may move past such a write. */
-const isBarrier = ({ sideEffectFallback, table }: Write['shape']): boolean =>
-  sideEffectFallback !== null || table.schema.changesSettings === true
+const isBarrier = ({ keepsPlace, table }: Write['shape']): boolean => keepsPlace || table.schema.changesSettings === true
 
 export class WriteLog {
   #writes: Write[] = []
@@ -165,7 +165,7 @@ class StatementPlan {
   #mustFollow({ shape, id }: Write, candidate: number, mayShare: boolean): number {
     const last = this.statements.length - 1
     // Under the promise of `triggersSet`, consecutive writes may share a statement.
-    if (shape.sideEffectFallback !== null || (isBarrier(shape) && candidate !== last)) return last
+    if (shape.keepsPlace || (isBarrier(shape) && candidate !== last)) return last
     const { table, method, createsRows, isRelated } = shape
     const own = this.#useOf(table)
     // Two inserts with the same key fail whether or not they share a statement, so they need not be separated.

@@ -45,6 +45,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     readHasEffects: null,
     rewritesWrites: false,
     needsFallback: false,
+    needsOrder: false,
     hasRowSecurity: false,
     hidesRows: false,
     readsOtherRows: false,

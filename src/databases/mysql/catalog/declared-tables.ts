@@ -126,6 +126,7 @@ export const tableCatalog: TableCatalog = {
         (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),
       ),
       needsFallback: textOf(table['kind']) === 'VIEW',
+      needsOrder: textOf(table['has_triggers']) !== 'no',
       sequences: null,
       readsLastId: readsLastId(columnMetadata, checks),
       autoIncrement: columnMetadata.find((_, index) => /auto_increment/i.test(textOf(columns[index]?.['extra'])))?.name,

@@ -266,8 +266,9 @@ class MethodExecution implements StatementSender {
       rowKey !== keySignatureOf(table.primaryKey) &&
       count !== options.limit &&
       (count < keys.length || rowKey !== keySignatureOf(keyColumns))
+    const sharedLock = options.waitsForWriters === true ? ' lock in share mode' : ''
     for (const list of lists) {
-      const [source, lock] = [`${storedKey} ${from} (${list})`, options.lock === true ? ' for update' : '']
+      const [source, lock] = [`${storedKey} ${from} (${list})`, options.lock === true ? ' for update' : sharedLock]
       // A view would run a column's function again for the double. A limit makes the server compute the subquery's rows first.
       const text =
         table.engine === null && doubles !== ''

@@ -6,6 +6,7 @@ import { versionCheck } from '../../../connections/postgres/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { runQuery, columnSchemasOf, readsLastId } from '../../sql/table-schema.ts'
 import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
+import { awaitPreparedSql } from './prepared-writers.ts'
 import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
@@ -95,6 +96,18 @@ const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f 
 const writesPerStatement = `exists (select from pg_trigger join pg_proc f on f.oid = tgfoid
   where tgrelid = any(oids) and tgtype & ${perRow} = 0 and tgtype & ${onInsert | onDelete | onUpdate} <> 0 and ${functionMayWrite})`
 
+/** Matches a call of `currval` or `lastval` in a parsed expression. */
+const lastIdCall = "':funcid (1575|2559) '"
+
+/** True if a trigger of the table `t` may notice the order of the writes. */
+const triggerNeedsOrder = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal
+  and (${functionMayWrite} or tgqual::text like '%{FUNCEXPR %'
+    or prosrc ~* '\m((next|curr|last|set)val|(clock|statement)_timestamp|timeofday|uuidv7|(pg_)?notify)\M'))`
+
+/** True if any function or default reads the last generated id, which `nextId` changes for the later commands of a batch. */
+const anyReadsLastId = `(exists (select from pg_proc p where oid >= 16384 and (prosrc ~* 'currval|lastval' or to_jsonb(p) ->> 'prosqlbody' ~ ${lastIdCall}))
+  or exists (select from pg_attrdef where adbin::text ~ ${lastIdCall}))`
+
 /** True if the policies of the table `t` may skip the write of a visible row, or hide a written row. */
 const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
   and (polcmd <> '*' or polwithcheck is not null and pg_get_expr(polwithcheck, polrelid) is distinct from pg_get_expr(polqual, polrelid)))`
@@ -158,7 +171,8 @@ const describeQuery = (
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
   'rewritesWrites', relhasrules and relkind <> 'v',
   'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip}
-    or ${writesPerStatement} or ${expressionUsesRows},
+    or ${writesPerStatement} or ${expressionUsesRows} or case when ${triggerNeedsOrder} then ${anyReadsLastId} else false end,
+  'needsOrder', ${triggerNeedsOrder},
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
@@ -183,6 +197,7 @@ interface TableDescription {
   readonly readHasEffects?: boolean | null
   readonly rewritesWrites: boolean
   readonly needsFallback: boolean
+  readonly needsOrder: boolean
   readonly hasRowSecurity: boolean
   readonly hidesRows: boolean
   readonly readsOtherRows: boolean
@@ -223,6 +238,8 @@ export const withoutNameChecks = (sql: string): string => sql.replace(/to_regcla
 export const tableCatalog: TableCatalog = {
   missesReplacedRows: ({ isLockable }) => isLockable === true,
 
+  awaitPrepared: (database, tables) => runQuery(database, awaitPreparedSql(tables)),
+
   async describe(database, name) {
     const [row] = await runQuery(database, describeQuery(name))
     if (row === undefined) return null
@@ -238,6 +255,7 @@ export const tableCatalog: TableCatalog = {
       readsLastId: readsLastId(columns, checks),
       rewritesWrites: table.rewritesWrites,
       needsFallback: table.needsFallback,
+      needsOrder: table.needsOrder,
       hasRowSecurity: table.hasRowSecurity,
       hidesRows: table.hidesRows,
       readsOtherRows: table.readsOtherRows,

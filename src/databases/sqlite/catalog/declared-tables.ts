@@ -94,6 +94,7 @@ export const tableCatalog: TableCatalog = {
       readsLastId: readsLastId(columnMetadata, checks),
       rewritesWrites,
       needsFallback: rewritesWrites || !isPlainTable(create),
+      needsOrder: sqlOf('trigger').length > 0,
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
   },

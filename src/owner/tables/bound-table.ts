@@ -1,0 +1,54 @@
+/** A declared table, as one group of commands uses it. `declared-table-registry.ts` creates these objects. */
+import type { Database } from '../../databases/contract.ts'
+import type { TableCatalog, TableSchema } from '../../databases/table-contract.ts'
+import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { InsertTimes } from './insert-times.ts'
+
+export interface BoundTable {
+  /** Identifies the database, the table and the key, also across groups of commands. */
+  readonly id: string
+  readonly databaseName: string
+  readonly database: Database
+  readonly catalog: TableCatalog
+  readonly schema: TableSchema
+  readonly key: readonly string[]
+  /** True if any of the table commands that are applied together may write to the table. Then reads lock their rows. */
+  readonly isWritable: boolean
+  /** True if the database itself keeps a transaction from missing or overwriting the rows that another transaction inserts. */
+  readonly isSerializable: boolean
+  /** True if a handler may rely on a lock in one database when it uses another. See `locks-across-databases.ts`. */
+  spansDatabases: boolean
+  /** The columns that the database may set in any write. */
+  readonly computed: readonly string[]
+  /**
+   * Set if every write to this table may have side effects on any row of any table. The value is the reason for the
+   * resulting fallback. Null if there are no such side effects.
+   */
+  anyWriteFallback: Fallback | null
+  /**
+   * Set if deleting a row, or changing a unique or foreign key column, may have side effects on any row of any table.
+   * The value is the reason for the resulting fallback. Null if there are no such side effects.
+   */
+  relatedWriteFallback: Fallback | null
+  /** The same for a change of any other indexed column. See `TableCatalog.hidesChildTables`. */
+  indexWriteFallback: Fallback | null
+  /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
+  readonly links: ForeignKeyLink[]
+  /** The columns whose default advances a sequence that another of these tables uses too. */
+  readonly sharedSequenceColumns: string[]
+  /** The table that reserves this table's ids, if that is another one. See `shared-sequences.ts`. */
+  idSource: BoundTable | null
+  /** The columns whose default advances the sequence of such a source, or of this table's own key. */
+  readonly idDefaults: { readonly column: string; readonly source: BoundTable }[]
+  readonly insertTimes: InsertTimes
+}
+
+export interface ForeignKeyLink {
+  readonly child: BoundTable
+  readonly columns: readonly string[]
+  readonly parent: BoundTable
+  readonly parentColumns: readonly string[]
+}
+
+/** Returns false if the locks of rows do not decide what a transaction sees. */
+export const reliesOnLocks = ({ isSerializable, spansDatabases }: BoundTable): boolean => !isSerializable || spansDatabases

@@ -1,0 +1,88 @@
+/** Tests that a lock in one database protects the use of another, against a transaction that has yet to commit its branch there. */
+import { setTimeout } from 'node:timers/promises'
+import { describe, expect, it, vi } from 'vitest'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { newGid } from '../../databases/test-support/engines.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { accept, type Row, table } from '../../index.ts'
+
+const missing = serverMissing('postgres') ?? serverMissing('mariadb')
+const columns = '(id int primary key, room int, n int)'
+
+describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
+  `with bookings on %s${skipSuffix(missing)}`,
+  { timeout: 60_000 },
+  (engine) => {
+    async function start() {
+      const hotel = await openDatabase('postgres', 'create table room (id int primary key); insert into room values (1)', 'hotel')
+      const { handle, runExternal } = await openDatabase(
+        engine,
+        `create table booking ${columns}; create table price ${columns}; create table other ${columns}`,
+      )
+      const shop = await startSteps({
+        rooms: table<Row>(hotel.handle, 'room').key('id'),
+        bookings: table<Row>(handle, 'booking').key('id'),
+        prices: table<Row>(handle, 'price', { readOnly: true }).key('id'),
+      })
+      /** Prepares a transaction that inserts a row into the table, and returns a function that commits it. */
+      async function prepare(name: string): Promise<() => Promise<unknown>> {
+        const [gid, insert] = [`'${newGid()}'`, `insert into ${name} values (1, 1, 5)`]
+        const steps =
+          engine === 'postgres'
+            ? ['begin', insert, `prepare transaction ${gid}`]
+            : [`xa start ${gid}`, insert, `xa end ${gid}`, `xa prepare ${gid}`]
+        for (const step of steps) await runExternal(step)
+        return () => runExternal(`${engine === 'postgres' ? 'commit prepared' : 'xa commit'} ${gid}`)
+      }
+      return { ...shop, hotel, runExternal, prepare }
+    }
+
+    describe.each(['batch', 'alone'] as const)('in a command that runs as: %s', (form) => {
+      it.each<[string, Step, unknown, number?]>([
+        ['booking', async ({ bookings }) => accept((await bookings.find({ room: 1 })).length), 1, 5],
+        ['price', async ({ prices }) => accept((await prices.get(1))?.n ?? null), 5],
+        ['booking', ({ bookings }) => bookings.add(1, { n: 1 }), null, 6],
+      ])('meets the prepared row of %s: %#', async (name, use, result, stored) => {
+        const shop = await start()
+        const commit = await shop.prepare(name)
+        const locked = vi.fn()
+        const results = shop[form](async (tables) => locked(await tables.rooms.get(1)) ?? use(tables, null))
+        await vi.waitFor(() => expect(locked).toHaveBeenCalled(), { timeout: 20_000, interval: 2 })
+        await Promise.race([results, setTimeout(100)])
+        await commit()
+        expect(await results).toEqual([result])
+        expect((await shop.runExternal('select n from booking'))[0]?.['n']).toBe(stored)
+      })
+    })
+
+    it('does not wait for other tables, and outlasts a transaction that stays prepared', async () => {
+      const shop = await start()
+      const count: Step = async ({ rooms, bookings }) => (await rooms.get(1)) && accept((await bookings.find({ room: 1 })).length)
+      const commitOther = await shop.prepare('other')
+      expect(await shop.batch(count)).toEqual([0])
+      await commitOther()
+      const commit = await shop.prepare('booking')
+      const counted = shop.batch(count)
+      await setTimeout(1_500)
+      await commit()
+      expect(await counted).toEqual([1])
+    })
+
+    it('writes after the lock of a row that is not stored yet', async () => {
+      const shop = await start()
+      await shop.hotel.runExternal('begin; insert into room values (2)')
+      const results = shop.batch(
+        async ({ rooms }) => void ((await rooms.get(2)) ?? rooms.insert({ id: 2 })),
+        async ({ rooms, bookings }) => (await rooms.get(2)) && bookings.add(1, { n: 1 }),
+      )
+      const waiters = 'select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
+      await vi.waitFor(async () => expect(await shop.hotel.runExternal(waiters)).not.toEqual([]), { timeout: 20_000, interval: 2 })
+      await setTimeout(200)
+      await shop.runExternal('insert into booking values (1, 2, 5)')
+      await shop.hotel.runExternal('rollback')
+      await results
+      expect(await shop.runExternal('select n from booking')).toEqual([{ n: 6 }])
+    })
+  },
+)

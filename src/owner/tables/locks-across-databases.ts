@@ -1,0 +1,23 @@
+/**
+ * Makes a lock in one database protect what a handler then does in another one.
+ *
+ * A two-phase commit ends its branches at different times. So a handler may get a lock from a transaction whose rows in
+ * another database are still prepared, and not visible. The next statement there must wait for that branch. On MySQL,
+ * every write and locking read does. PostgreSQL skips such a new row, and needs a statement that waits.
+ */
+import { groupBy } from '../../std/collections/group-by.ts'
+import type { BoundTable } from './bound-table.ts'
+
+/** Sets `spansDatabases`, given the tables of one command. */
+export function markIfSpanning(tables: readonly BoundTable[]): void {
+  for (const table of tables) table.spansDatabases ||= tables.some(({ database, isWritable }) => isWritable && database !== table.database)
+}
+
+/** Returns a function that starts the statements that wait, or null if none is needed. Later statements run after them. */
+export function preparedWaitOf(tables: readonly BoundTable[]): (() => Promise<unknown>) | null {
+  const waiting = tables.filter(({ spansDatabases, catalog }) => spansDatabases && catalog.awaitPrepared !== undefined)
+  if (waiting.length === 0) return null
+  const byDatabase = [...groupBy(waiting, ({ database }) => database)]
+  const schemasOf = (own: readonly BoundTable[]) => own.map(({ schema }) => schema)
+  return () => Promise.all(byDatabase.map(async ([database, own]) => own[0].catalog.awaitPrepared?.(database, schemasOf(own))))
+}
