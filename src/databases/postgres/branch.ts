@@ -59,7 +59,7 @@ import {
 } from './session-settings.ts'
 import type { Connections } from './connections.ts'
 import { PipelinedCalls } from './pipelined-calls.ts'
-import type { DatabaseMethods } from './methods/database-methods.ts'
+import { isLockingRead, type DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
 
 /** How long ROLLBACK may take, in milliseconds. After that time the connection is closed, which also rolls the transaction back. */
@@ -97,9 +97,6 @@ export interface BranchContext {
 
 const settingsAtOnce: PipelineStatement = { text: transactionSettingsQuery, values: [], cacheable: true, rows: true }
 const settingsOneByOne = transactionSettings.map(uncachedPart)
-
-const isLockingRead = (call: MethodCall): boolean =>
-  (call.method === 'selectIn' || call.method === 'selectKeys') && call.options.lock === true
 
 const noop = (): void => {}
 

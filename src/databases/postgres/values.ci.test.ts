@@ -56,6 +56,15 @@ describe.skipIf(missing !== null)(`values on PostgreSQL${missing === null ? '' :
       expect(await refusal((shop) => shop.selectIn(view, 'id', [1]))).toContain('Pass lock: false')
   })
 
+  it('notices that such a view has replaced a table', async () => {
+    const { committed, refusal, rowsOf } = await open('create table account (id int primary key); create table stored (id int)')
+    await committed((shop) => shop.selectIn('account', 'id', [1]))
+    await rowsOf('drop table account')
+    await rowsOf('create view account as table stored union all table stored')
+    await refusal((shop) => shop.selectIn('account', 'id', [1]))
+    expect(await refusal((shop) => shop.selectIn('account', 'id', [1]))).toContain('Pass lock: false')
+  })
+
   it('treats keys as equal if their domain rounds them to the same value', async () => {
     const { committed, rowsOf } = await open('create domain price as numeric(9, 1); create table account (id price primary key, cents int)')
     await committed(book(amounts(['1.01', 1], ['1.02', 2])))

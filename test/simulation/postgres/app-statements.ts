@@ -63,6 +63,8 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
   [/^select \(case when pg_my_temp_schema/, () => rowsOf('int4:int', [{ int4: 1 }])],
   [/^set constraints all /, () => ({ tag: 'SET CONSTRAINTS' })],
   [/^do \$\$ declare names text/, () => ({ tag: 'DO' })],
+  // No other program prepares a transaction, and the app's own branches have ended before a batch begins.
+  [/^do \$\$ declare awaited/, () => ({ tag: 'DO' })],
   [/^select zone.reset_val/, () => rowsOf('zone:text name:text', [])],
   [/^select set_config\('timezone'/, () => commandTag('SELECT', 1)],
   [/^select count\(\*\) from generate_series\(length/, () => rowsOf('count:int', [{ count: 79_997 }])],

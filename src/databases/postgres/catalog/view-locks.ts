@@ -13,7 +13,8 @@ select 1 from rules join pg_rewrite using (oid) where ev_action::text ~ '[{](SET
   or ev_action::text ~ '[{](RANGETBLFUNCTION|TABLEFUNC) ' and (ev_action::text like '%{SUBLINK %' or exists (select from pg_depend
     where classid = 'pg_rewrite'::regclass and objid = rules.oid and refclassid = 'pg_proc'::regclass))`
 
-/** `view` must be quoted. The result is not cached, because nothing shows that a view has been replaced. */
+/** `view` must be quoted. The query also locks the view, so that it cannot be replaced until the transaction ends. */
 export async function locksRowsOf(view: string, connection: PostgresConnection, deadlineMs: number): Promise<boolean> {
-  return (await connection.query(unlockedPartsQuery, [view], 'statement', deadlineMs)).rowCount === 0
+  const query = `${unlockedPartsQuery} union all select 1 from ${view} where false`
+  return (await connection.query(query, [view], 'statement', deadlineMs)).rowCount === 0
 }

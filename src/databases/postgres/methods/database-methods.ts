@@ -59,12 +59,16 @@ export class DatabaseMethods {
   statement(call: TableCall, metadata: TableMetadata): Statement {
     const statement = withinSizeLimits(this.#name, () => this.#unverified(withMoneyAsText(call, metadata), metadata))
     const needsChecksum = statement.needsChecksum === true || dropsMicroseconds(call, metadata.types)
-    if (!needsChecksum && statement.needsPrimaryKey !== true) return statement
-    const hasDomains = [...metadata.types.values()].some(({ domainModifier }) => domainModifier !== null)
+    // A view that has replaced the table may ignore the lock.
+    const needsTable = isLockingRead(call) && !metadata.isView
+    if (!needsChecksum && !needsTable && statement.needsPrimaryKey !== true) return statement
+    const hasDomains = needsChecksum && [...metadata.types.values()].some(({ domainModifier }) => domainModifier !== null)
     const oid = `${nameLiteral(this.names.table(call.table))}::regclass`
     const [checksum, cached] = needsChecksum
       ? [definitionChecksum(oid, hasDomains, metadata.hasChildren), metadata.checksum]
-      : [primaryKeyChecksum(oid), metadata.primaryKeyChecksum]
+      : needsTable
+        ? [`select relkind = 'v' from pg_class where oid = ${oid}`, 'false']
+        : [primaryKeyChecksum(oid), metadata.primaryKeyChecksum]
     const isCurrent = `(1 = (select (case when (${checksum}) = ${cached} then '1' else '${definitionChanged}' end)::int))`
     return { ...statement, text: statement.text.replace(/^where \(true or .*$/m, (typeGuard) => `${typeGuard} and ${isCurrent}`) }
   }
@@ -218,6 +222,9 @@ function dropsMicroseconds(call: TableCall, types: TableTypes): boolean {
   if ('values' in call) return isCoarse(call.column) && call.values.some(isPrecise)
   return Object.keys(call.rows[0] ?? {}).some((column) => isCoarse(column) && call.rows.some((row) => isPrecise(row[column])))
 }
+
+export const isLockingRead = (call: TableCall): boolean =>
+  (call.method === 'selectIn' || call.method === 'selectKeys') && call.options.lock === true
 
 /**
  * Builds the ORDER BY, LIMIT and locking clauses of a SELECT. Rows are locked in key order, so that two transactions do
