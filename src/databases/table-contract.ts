@@ -160,6 +160,8 @@ export interface TableSchema {
   readonly needsFallback?: boolean
   /** True if a trigger may notice the order of the writes, because it writes, takes a number or reads the clock. */
   readonly needsOrder?: boolean
+  /** True if a column is set by each update that changes its row, as with ON UPDATE CURRENT_TIMESTAMP. */
+  readonly marksChanges?: boolean
 }
 
 export interface TableCatalog {

@@ -187,7 +187,7 @@ export class RowCache {
     this.#hotRows.recordWrite(table, id, after)
     // The prediction holds only if the row is still missing. An insert fails otherwise.
     if (method === 'upsert' && before === null) this.#log.push(asInsert(write))
-    else this.#log.push(method === 'add' && after !== null ? asUpdate(write, after) : write)
+    else this.#log.push(method === 'add' && after !== null ? asUpdate(write, after) : write, before)
   }
 
   /** Evicts the cached rows that contain a value that only the database can compute, so that the next round trip reads them again. */

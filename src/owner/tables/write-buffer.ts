@@ -4,23 +4,43 @@
  * only if the database cannot observe the difference: the same rows must result, and a write that the database would
  * refuse in its original position must still be refused.
  */
-import type { Database, Row } from '../../databases/contract.ts'
-import { type Predicted, unknown } from '../../databases/table-contract.ts'
+import type { Database, Row, SqlValue } from '../../databases/contract.ts'
+import { type ColumnSchema, type Predicted, unknown } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
-import { idOf } from './declared-table-registry.ts'
+import { idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { HiddenChildOrder } from './hidden-children.ts'
 import { isCertain, lockRows, mergeWrites, type WriteShape, sendWrites, type Write } from './row-writes.ts'
 
 /** No other write may move past such a write. */
 const isBarrier = ({ keepsPlace, table }: Write['shape']): boolean => keepsPlace || table.schema.changesSettings === true
 
+interface LastWrite {
+  readonly index: number
+  /** The columns that are known to have had these values before the write. */
+  readonly before: PredictedRow | null
+}
+
+/** Returns true if merged writes may leave the row as it was, so that ON UPDATE would miss their changes. */
+function mayHideChange({ shape: { table, method, set }, values }: Write, before: PredictedRow | null): boolean {
+  if (table.schema.marksChanges !== true || method === 'add') return false
+  const isChanged = ({ name, store }: ColumnSchema): boolean => {
+    const old = before?.[name]
+    const stored = old === undefined || old === unknown ? unknown : store(old)
+    return (
+      stored !== unknown &&
+      spellingOf([name], { [name]: stored }) !== spellingOf([name], { [name]: store(values[name] ?? null) as SqlValue })
+    )
+  }
+  return before === null || (set.length > 0 && !set.some(isChanged))
+}
+
 export class WriteLog {
   #writes: Write[] = []
   /** The functions that start the statements before the last barrier, and the barriers' own actions, in order. */
   #planned: (() => Promise<unknown>)[] = []
-  /** The index of each row's last write, keyed by table and row id. A row is listed only if a later write may be merged into that write. */
-  readonly #mergeable = new Map<BoundTable, Map<string, number>>()
+  /** Each row's last write, keyed by table and row id. A row is listed only if a later write may be merged into that write. */
+  readonly #mergeable = new Map<BoundTable, Map<string, LastWrite>>()
   /** The keys of the rows that must be locked before the writes, by table and row id. */
   readonly #unlocked = new Map<BoundTable, Map<unknown, Row>>()
 
@@ -29,20 +49,22 @@ export class WriteLog {
     entryOf(this.#unlocked, shape.table, () => new Map<unknown, Row>()).set(id ?? values, values)
   }
 
-  push(write: Write): void {
+  /** `before` is the row before the write, if it is known. */
+  push(write: Write, before?: PredictedRow | null): void {
     const { shape, id } = write
     if (isBarrier(shape)) this.#mergeable.clear()
-    const indexes = entryOf(this.#mergeable, shape.table, () => new Map<string, number>())
+    const indexes = entryOf(this.#mergeable, shape.table, () => new Map<string, LastWrite>())
     if (id === null) indexes.clear()
     else if (!shape.isMergeable || !isCertain(write)) indexes.delete(id)
     else {
-      const index = indexes.get(id)
-      const both = index === undefined ? null : mergeWrites(this.#writes[index] as Write, write)
-      if (both !== null) {
-        this.#writes[index as number] = both
+      const last = indexes.get(id)
+      const earlier = last && this.#writes[last.index]
+      const both = earlier === undefined ? null : mergeWrites(earlier, write)
+      if (last !== undefined && both !== null && !mayHideChange(both, last.before)) {
+        this.#writes[last.index] = both
         return
       }
-      indexes.set(id, this.#writes.length)
+      indexes.set(id, { index: this.#writes.length, before: before ?? (earlier?.shape === shape ? earlier.values : null) })
     }
     this.#writes.push(write)
   }

@@ -127,6 +127,7 @@ export const tableCatalog: TableCatalog = {
       ),
       needsFallback: textOf(table['kind']) === 'VIEW',
       needsOrder: textOf(table['has_triggers']) !== 'no',
+      marksChanges: columns.some((column) => /on update/i.test(textOf(column['extra']))),
       sequences: null,
       readsLastId: readsLastId(columnMetadata, checks),
       autoIncrement: columnMetadata.find((_, index) => /auto_increment/i.test(textOf(columns[index]?.['extra'])))?.name,
