@@ -100,6 +100,11 @@ export interface Branch {
   endScope?(waits: boolean): Promise<void>
   /** See `Batch.wroteCheckedTable` in `home/contract.ts`. */
   readonly wroteCheckedTable?: boolean
+  /**
+   * Resolves with false if one scope may have left session state for a later scope. The transaction must then not commit
+   * several commands.
+   */
+  keptScopesApart?(): Promise<boolean>
   /** See `Batch.searchPathsOf` in `home/contract.ts`. */
   searchPathsOf?(table: string): string[]
   /** Sets a savepoint, so that the statements after it can be rolled back separately. Savepoints do not nest. */

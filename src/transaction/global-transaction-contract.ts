@@ -60,6 +60,8 @@ export interface GlobalTransaction extends AsyncDisposable {
   endScope?(waits: boolean): Promise<void>
   /** True if the current scope wrote a table whose constraints must be checked for each command separately. */
   readonly wroteCheckedTable?: boolean
+  /** See `Branch.keptScopesApart`. */
+  keptScopesApart?(): Promise<boolean>
   /** Returns the search paths under which the current scope has used a table of this database. */
   searchPathsOf?(database: string, table: string): string[]
   savepoint(): Promise<void>

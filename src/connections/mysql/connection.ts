@@ -14,7 +14,7 @@ import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { transientReadOnlyError } from '../read-only-server.ts'
 import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './errors.ts'
-import { type execute, query, type Result, rowsOf } from './results.ts'
+import { type execute, query, type Result, reportedSettings, rowsOf } from './results.ts'
 
 /** How long an interrupted statement may take to stop before its connection is closed, in milliseconds. */
 const interruptGraceMs = 1_000
@@ -36,6 +36,8 @@ export interface RunOptions {
   readonly own?: boolean
   /** If true, the statement runs in the session's original time zone, and not in UTC. */
   readonly inOriginalZone?: boolean
+  /** Turns MySQL's optimizer trace on or off first. In that trace, a read of information_schema looks like a hidden program. */
+  readonly isTraced?: boolean
   /** The function that sends the text and reads the result. Default: `query` in `results.ts`. */
   readonly send?: typeof execute
   /**
@@ -79,6 +81,10 @@ export interface ConnectionState {
   sessionLockName: string | null
   /** The `performance.now()` time until which the connection assumes, without checking, that no switchover has replaced its server. */
   trustedUntil: number
+  /** True if the optimizer trace is on. Null while that is unknown. */
+  isTraced: boolean | null
+  /** The settings whose change the server has reported, although no SET of Headrace has named them. */
+  readonly changedSettings: Set<string>
 }
 
 export interface ConnectionHost {
@@ -166,6 +172,7 @@ export class Connection {
     try {
       const zone = options.inOriginalZone === true ? this.state.originalZone : utcZone
       if (zone !== this.state.zone) await this.#changeZone(zone, options, context)
+      if (options.isTraced !== undefined && options.isTraced !== this.state.isTraced) await this.#switchTrace(options, context)
       if (this.#unconfirmedBegin !== null) await this.#confirmBegin(this.#unconfirmedBegin, options, context)
       if (pendingBegin === null) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
       return (await this.#runWithTimeout(text === '' ? pendingBegin : `${pendingBegin}; ${text}`, options, context)).slice(1)
@@ -185,6 +192,14 @@ export class Connection {
     this.state.zone = null
     await this.#runWithTimeout(`set session time_zone = ${this.client.escape(zone)}`, options, context)
     this.state.zone = zone
+    options.checkOpen?.()
+  }
+
+  async #switchTrace({ send: _, ...options }: RunOptions, context: ErrorContext): Promise<void> {
+    const isTraced = options.isTraced === true
+    this.state.isTraced = null
+    await this.#runWithTimeout(`set optimizer_trace = 'enabled=${isTraced ? 'on' : 'off'}'`, options, context)
+    this.state.isTraced = isTraced
     options.checkOpen?.()
   }
 
@@ -252,6 +267,7 @@ export class Connection {
         (results) => {
           if (interruption !== null) return
           end()
+          for (const name of reportedSettings(results)) if (!isOwnSetting(name, text)) this.state.changedSettings.add(name)
           resolve(results)
         },
         (error: unknown) => {
@@ -276,6 +292,12 @@ export class Connection {
     this.#abandonStatement?.(new HeadraceError('engine-unavailable', `The connection to MySQL '${name}' at ${address} was closed.`))
     this.release()
   }
+}
+
+/** An app cannot send SET. MySQL reports the id of every statement as a setting. */
+function isOwnSetting(name: string, text: string): boolean {
+  const named = /^(?:tx|transaction)_(?:isolation|read_only)$/.test(name) ? 'transaction isolation' : name
+  return name === 'statement_id' || name.startsWith('optimizer_trace') || (text.startsWith('set ') && text.includes(named))
 }
 
 /** Runs the statements in one call if the pool allows multiple statements, and otherwise one by one. */

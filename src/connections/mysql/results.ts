@@ -198,6 +198,11 @@ function stringTypeOfField({ columnType }: FieldPacket): StringType | undefined 
 }
 
 export const rowsOf = (result: Result | undefined): Row[] => (Array.isArray(result) ? result : [])
+
+/** Returns the settings whose change the server has reported. See its variable `session_track_system_variables`. */
+export const reportedSettings = (results: readonly Result[]): string[] =>
+  results.flatMap((result) => Object.keys((result as { stateChanges?: { systemVariables: object } }).stateChanges?.systemVariables ?? {}))
+
 export const changedRows = (result: Result | undefined): number => (result === undefined || Array.isArray(result) ? 0 : result.affectedRows)
 
 /**

@@ -10,6 +10,7 @@ import { randomUUID } from 'node:crypto'
 import type { Pool, PoolConnection } from 'mysql2/promise'
 import type { Row } from '../../databases/contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
+import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
@@ -109,6 +110,9 @@ export interface MysqlSessionsOptions {
   killQuery(connection: Connection): Promise<void>
   /** Called when all connections are in use. Closes a connection that is not essential, if there is one. */
   closeSpare(): void
+  /** If this returns true for a released connection, `check` decides in the background whether it may be used again. */
+  needsCheck(connection: Connection): boolean
+  check(connection: Connection): Promise<boolean>
 }
 
 /** The caller's requirements for the connection that it acquires. */
@@ -171,9 +175,17 @@ export class MysqlSessions implements ConnectionHost {
 
   release(connection: Connection, isReusable: boolean): void {
     this.#acquired.delete(connection)
+    if (isReusable && this.#options.needsCheck(connection)) return detach(this.#checkAndRelease(connection))
     if (isReusable) connection.client.release()
     else destroyConnection(coreOf(connection.client))
     this.#releaseSlot()
+  }
+
+  async #checkAndRelease({ client, state }: Connection): Promise<void> {
+    const connection = new Connection(client, state, this)
+    this.#acquired.add(connection)
+    if (!this.#options.lifetime.isClosed && (await this.#options.check(connection).catch(() => false))) connection.release()
+    else connection.destroy()
   }
 
   async #acquire(options: AcquireOptions): Promise<Connection> {
@@ -286,6 +298,8 @@ export class MysqlSessions implements ConnectionHost {
       owner: null,
       sessionLockName: null,
       trustedUntil: 0,
+      isTraced: false,
+      changedSettings: new Set(),
     }
     states.set(connection, state)
     return state

@@ -37,6 +37,8 @@ import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.
 import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { namesInSql, viewOrRoutineQuery } from './catalog/stored-programs.ts'
+import { isCatalogQuery } from '../sql/table-schema.ts'
+import { variablesOf } from './methods/session-variables.ts'
 import { WritePipeline } from './methods/write-pipeline.ts'
 import { DatabaseMethods, type DatabaseMethodsOptions, isInterrupted } from './methods/database-methods.ts'
 
@@ -94,6 +96,8 @@ export class MysqlBranch implements Branch {
   readonly #readNames = new Set<string>()
   /** An object whose identity represents the current command. */
   #scope = {}
+  /** The scopes that have made calls. */
+  readonly #usedScopes = new Set<object>()
   /** Settles when all earlier calls have finished. The next call waits for this promise. */
   #lastCall: Promise<unknown> = Promise.resolve()
   /** The pipeline of the last queued call, if it has one. */
@@ -132,6 +136,7 @@ export class MysqlBranch implements Branch {
   /** Runs one call of a database method in this branch. */
   runCall(call: MethodCall): Promise<readonly Row[] | number> {
     const scope = this.#scope
+    if (call.method !== 'sql' || !isCatalogQuery(call.parts)) this.#usedScopes.add(scope)
     const ids = generatedIdsOf(call, this.#connection.state.sqlMode)
     if (
       call.method === 'sql' ||
@@ -158,7 +163,9 @@ export class MysqlBranch implements Branch {
   async detectWrites(): Promise<void> {
     if (this.#readNames.size === 0) return
     const text = viewOrRoutineQuery([...this.#readNames].map(this.#host.quote))
-    const [views] = await this.#enqueue((options) => this.#connection.run(text, { ...options, shape: 'the views of a branch' }))
+    const [views] = await this.#enqueue((options) =>
+      this.#connection.run(text, { ...options, isTraced: false, shape: 'the views of a branch' }),
+    )
     this.#wrote = rowsOf(views).length > 0
   }
 
@@ -171,6 +178,7 @@ export class MysqlBranch implements Branch {
 
   /** Wraps the raw client so that its calls wait for XA START. If XA START failed, these calls would otherwise run in autocommit mode. */
   #lendClient(): object {
+    variablesOf(this.#connection).enterRaw(this.#scope)
     const begun = this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
     return scopedClient(this.#connection.client, mysqlMethods, () => {
       this.#assertClientUsable()
@@ -195,6 +203,10 @@ export class MysqlBranch implements Branch {
 
   async endScope(): Promise<void> {
     this.#scope = {}
+  }
+
+  async keptScopesApart(): Promise<boolean> {
+    return this.#usedScopes.size < 2 || this.#enqueue((options) => variablesOf(this.#connection).check(this.#connection, options))
   }
 
   savepoint(): Promise<void> {
@@ -226,14 +238,14 @@ export class MysqlBranch implements Branch {
   async prepare(): Promise<void> {
     await this.#beginClosing()
     const xid = xidOf(this.gid, this.participant)
-    const { name, multiStatements, layout } = this.#host
+    const { name, layout } = this.#host
     try {
-      await runAll(
-        this.#connection,
-        [...this.#idMarks.updates(), markerInsert(layout, this.gid, name, 'committed'), `xa end ${xid}`, `xa prepare ${xid}`],
-        multiStatements,
-        this.#finalOptions(),
-      )
+      await this.#sendFinal([
+        ...this.#idMarks.updates(),
+        markerInsert(layout, this.gid, name, 'committed'),
+        `xa end ${xid}`,
+        `xa prepare ${xid}`,
+      ])
       // If `abort` was called just as the response to XA PREPARE arrived, `abort` is now using the connection, so this call must
       // not continue.
       this.#assertNotEnded()
@@ -257,21 +269,16 @@ export class MysqlBranch implements Branch {
   async commit(decision?: Decision): Promise<void> {
     await this.#beginClosing()
     const xid = xidOf(this.gid, this.participant)
-    const { name, multiStatements, quote, layout } = this.#host
+    const { name, quote, layout } = this.#host
     const decisionStatements = decision === undefined ? [] : [decisionInsert(layout, decision, quote)]
     try {
-      await runAll(
-        this.#connection,
-        [
-          ...this.#idMarks.updates(),
-          ...decisionStatements,
-          markerInsert(layout, this.gid, name, 'committed'),
-          `xa end ${xid}`,
-          `xa commit ${xid} one phase`,
-        ],
-        multiStatements,
-        this.#finalOptions(),
-      )
+      await this.#sendFinal([
+        ...this.#idMarks.updates(),
+        ...decisionStatements,
+        markerInsert(layout, this.gid, name, 'committed'),
+        `xa end ${xid}`,
+        `xa commit ${xid} one phase`,
+      ])
     } catch (error) {
       this.#failure ??= error
       const errorNumber = errnoOf(error)
@@ -370,9 +377,11 @@ export class MysqlBranch implements Branch {
     if (this.#hasEnded() || this.#state === 'ending') throw closedError(this.participant, this.gid)
   }
 
-  #finalOptions(): RunOptions {
+  /** Checks the session in the same round trip, so that the next branch can use it at once. */
+  #sendFinal(statements: readonly string[]): Promise<unknown> {
     const { statementTimeoutMs: timeoutMs } = this.#start
-    return { timeoutMs, own: true, interruptible: false, shape: 'the end of a branch', checkOpen: this.#assertNotEnded }
+    const options = { timeoutMs, own: true, interruptible: false, shape: 'the end of a branch', checkOpen: this.#assertNotEnded }
+    return variablesOf(this.#connection).check(this.#connection, options, statements)
   }
 
   #run<T>(options: RunOptions, send: (options: RunOptions) => Promise<T>): Promise<T> {
@@ -386,13 +395,13 @@ export class MysqlBranch implements Branch {
   }
 
   async #send(call: MethodCall, scope: object, ids: GeneratedIds | undefined, options: RunOptions): Promise<readonly Row[] | number> {
-    const runTexts = (texts: readonly string[]) => runAll(this.#connection, texts, this.#host.multiStatements, options)
+    const runTexts = (texts: readonly string[], given = options) => runAll(this.#connection, texts, this.#host.multiStatements, given)
     const request = idRequestOf(call)
     if (request !== undefined) {
       this.#wrote = true
       return [markRow(await this.#idMarks.reserve(request, runTexts))]
     }
-    if (checksMarks(call)) return this.#idMarks.check(call, runTexts)
+    if (checksMarks(call)) return this.#idMarks.check(call, (texts) => runTexts(texts, { ...options, isTraced: false }))
     if (ids === undefined) return this.#methods.run(call, this.#connection, options, scope)
     const numbered = await this.#idMarks.skipReserved(call as InsertCall, ids, runTexts)
     const result = await this.#methods.run(numbered, this.#connection, options, scope)

@@ -4,7 +4,7 @@ import { plainLoginRemedy } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
-import { mayHidePrograms } from './catalog/stored-programs.ts'
+import { readProgramFilters } from './catalog/stored-programs.ts'
 import { findVariableList } from './catalog/variable-list.ts'
 import { parseXaRecover } from './prepared-branches.ts'
 import { xidOf } from './system-tables/statements.ts'
@@ -292,12 +292,12 @@ async function checkStorageEngines(query: QueryFunction, name: string): Promise<
 
 async function checkStoredPrograms(query: QueryFunction, name: string): Promise<Finding[]> {
   const isMariadb = /mariadb/i.test(String((await query('select version() as version'))[0]?.['version']))
-  if ((await findVariableList(query, isMariadb)) !== null || !(isMariadb || (await mayHidePrograms(query)))) return []
+  if ((await findVariableList(query, isMariadb)) !== null || !(await readProgramFilters(query)).mayHaveHidden) return []
   return [
     {
       name: 'stored programs',
       level: 'warning',
-      message: `MySQL '${name}' may hide triggers or routines from the account. A user variable that they assign would reach later commands.`,
+      message: `MySQL '${name}' may hide triggers or routines from the account. Commands that run one are slow, because each then needs its own transaction and session.`,
       remedy: isMariadb
         ? 'Turn on the plugin user_variables.'
         : 'grant select on performance_schema.user_variables_by_thread to the account, and keep the performance schema on.',

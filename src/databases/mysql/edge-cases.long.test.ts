@@ -847,6 +847,8 @@ describe.skipIf(missing !== null)(`the pitfalls of MariaDB${missing === null ? '
     await withDefaults({ [`${transaction}_read_only`]: 1 })
     const one = await open({ url: undefined, pool })
     await one.reader.sql`select 1`
+    // The session returns to the pool after its check.
+    await new Promise((resolve) => pool.pool.once('release', resolve))
     const refused = await begin(one)
     const insert = refused.database.insertMany('item', [{ id: newId(), n: 1 }])
     expect(await thenAbort(refused, insert).catch(readOnlyDatabase)).toBe('wallet')

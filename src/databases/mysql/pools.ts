@@ -16,7 +16,7 @@ import { endPool } from '../../connections/mysql/pool.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { VariableGuard } from './methods/session-variables.ts'
+import { needsCheck, VariableGuard, variablesOf } from './methods/session-variables.ts'
 import { type Layout, layoutColumn, layoutOf, type Layouts, layoutsIn } from './system-tables/table-name-layouts.ts'
 import { type QueryFunction, assertTablesIn } from './system-tables/location.ts'
 
@@ -80,6 +80,8 @@ export class Pools {
       idleMsMin: options.idleMsMin,
       serverInfoColumns: layoutColumn(options.headraceSchema),
       killQuery: (busy: Connection) => this.#killQuery(busy),
+      needsCheck,
+      check: (used: Connection) => variablesOf(used).check(used, { timeoutMs: options.statementTimeoutMs, interruptible: false }),
     }
     this.#branches = new MysqlSessions({ ...options.branches, ...common, closeSpare: () => this.#evictOldestAttached() })
     this.#auxiliary = new MysqlSessions({ ...options.auxiliary, ...common, closeSpare: () => {} })

@@ -80,7 +80,18 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       await branch.abort()
       return result
     }
-    return { participant, transact, sent }
+    /** Like `transact`, but returns whether a batch with these scopes may commit. */
+    const mayShare = async (...statements: string[]): Promise<boolean | undefined> => {
+      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+      for (const statement of statements) {
+        await value(branch.database, statement)
+        await branch.endScope?.(false)
+      }
+      const isApart = await branch.keptScopesApart?.()
+      await branch.abort()
+      return isApart
+    }
+    return { participant, transact, mayShare, sent }
   }
 
   it.each([
@@ -95,7 +106,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     ['select @region := 1', '@region', 'eu'],
     ['select cafe()', '@who', null],
     ['select gréet()', '@who', null],
-    [`select @${'名'.repeat(22)} := 1`, `@${'名'.repeat(22)}`, null],
+    [`select @${'名'.repeat(21)} := 1`, `@${'名'.repeat(21)}`, null],
     // Each server gives the result of a new session.
     mysqld() === null ? ['select @n := 1', "coalesce(@n, 10) < '9'", 1] : ['select @n := 1', 'greatest(coalesce(@n, 9), 10)', 10],
     ['select @İl := 1', '@İl', ''],
@@ -192,7 +203,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       create view counting as select id, (select count(*) from plain where plain.id = item.id) as n from item;
       create view over_counting as select * from counting; create view beside as select grouped.* from grouped join item using (id);
       create view shared as with a as (select * from item) select * from a; create view derived as select * from (select * from item) as a;
-      create view unpacked as select * from json_table((select json_arrayagg(id) from item), '$[*]' columns (id int path '$')) as a;
+      create view unpacked as select * from json_table(${mysqld() === null ? '(select json_arrayagg(id) from item)' : "'[]'"}, '$[*]' columns (id int path '$')) as a;
       create view over_derived as select id from item join derived using (id);
       create view joined as select item.id from item left join plain using (id); create view replaced as select * from item`)
     const lock = async (view: string): Promise<unknown> => {
@@ -209,7 +220,8 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       return result
     }
     expect([await lock('item'), await lock('replaced')]).toEqual(['locked', 'locked'])
-    expect(await lock('unpacked')).toBe('refused')
+    // MySQL allows no subquery in JSON_TABLE.
+    if (mysqld() === null) expect(await lock('unpacked')).toBe('refused')
     expect(await lock('joined')).toBe(mayReadTable ? 'locked' : 'refused')
     for (const view of ['counting', 'over_counting'])
       expect([view, await lock(view)]).toEqual([view, expect.stringMatching(/^(locked|refused)$/)])
@@ -235,21 +247,92 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     await transact('select 1')
     sent.length = 0
     await transact('insert into plain (id) values (abs(1))', 'select count(*) from `a[note`', 'select 1')
-    expect(sent.filter((text) => text.includes('@tenant'))).toEqual([])
+    expect(sent.filter((text) => text.includes('@tenant ='))).toEqual([])
     await transact('select * from ranked', 'select 1')
-    expect(sent.filter((text) => text.includes('@tenant'))).toHaveLength(1)
+    expect(sent.filter((text) => text.includes('@tenant ='))).toHaveLength(1)
   })
 
-  it('notices a new trigger, and does not keep what it has assigned until then', async () => {
+  it.each([
+    ['a trigger', 'create trigger late before insert on plain for each row set new.id = (@late := new.id)', 'insert into plain values (1)'],
+    [
+      'a view',
+      'create function mark() returns int return @late := 1; drop table plain; create view plain as select mark()',
+      'select * from plain',
+    ],
+  ])('notices %s that is newer than its description of the programs', async (_, migration, statement) => {
+    const { transact, mayShare } = await openShop()
+    await mayShare('select 1', 'select 1')
+    await admin.query(migration)
+    expect(await mayShare(statement, 'select @late', 'select * from ranked')).toBe(false)
+    expect([await transact('select @late'), await transact('select @late')]).toEqual([null, null])
+    expect([await mayShare(statement, 'select 1'), await transact(statement, 'select @late')]).toEqual([true, null])
+  })
+
+  it('keeps the variable of a new view from later reads', async () => {
+    const { participant } = await openShop()
+    const place = async () => (await participant.reader.selectIn('plain', 'id', [1]))[0]?.['place']
+    expect([await place(), await value(participant.reader, 'select 1')]).toEqual([undefined, 1])
+    await admin.query('drop table plain; create view plain as select 1 as id, place from ranked')
+    const places = []
+    for (let round = 0; round < 4; round++) places.push(await value(participant.reader, 'select place from plain'), await place())
+    expect(places).toEqual(Array(8).fill(1))
+  })
+
+  it('closes a session in which a program has changed an unusual setting', async () => {
+    const { transact, mayShare } = await openShop()
+    await admin.query(`create function shorten() returns int begin set max_sort_length = 99; return 1; end;
+      create trigger stride before insert on plain for each row set auto_increment_increment = 5`)
+    const usual = await transact('select @@max_sort_length + @@auto_increment_increment')
+    for (const statement of ['select shorten()', 'insert into plain values (1)']) {
+      expect([await mayShare(statement, 'select 1'), await mayShare(statement)]).toEqual([false, true])
+      for (let round = 0; round < 3; round++) expect(await transact('select @@max_sort_length + @@auto_increment_increment')).toBe(usual)
+    }
+  })
+
+  it('shares no session with a procedure that may build the name of a variable, unless there is a list', async () => {
+    const { mayShare } = await openShop()
+    expect([await mayShare('call dynamic()', 'select 1'), await mayShare('select greet()', 'select 1')]).toEqual([isListed, true])
+  })
+
+  it("restores the pool's value of a variable that has got the result of the previous statement", async () => {
+    const { transact, mayShare } = await openShop()
+    await mayShare('select @region := row_count()', 'select 1')
+    expect([await transact('select @region'), await mayShare('select @region := row_count()', 'select 1')]).toEqual(['eu', true])
+  })
+
+  it('resets the variables of the raw client', async () => {
+    const { participant, transact } = await openShop()
+    const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    await (branch.client as mysql2.Connection).query('set @raw = 1')
+    await branch.abort()
+    for (let round = 0; round < 3; round++) expect(await transact('select @raw')).toBeNull()
+  })
+
+  it('keeps a name of more than 64 bytes from later scopes, or refuses it', async () => {
+    const name = `@${'名'.repeat(30)}`
+    const own = (await openShop()).transact(`select ${name} := 1`, `select ${name}`)
+    await (isListed && mysqld() !== null ? expect(own).rejects.toThrow('64 bytes') : expect(own).resolves.toBeNull())
     const { transact } = await openShop()
-    await transact('select 1')
-    await admin.query('create trigger late before insert on plain for each row set @late = 1')
-    await transact('insert into plain values (1)')
-    const now = performance.now.bind(performance)
-    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 5_000)
-    afterTest(() => clock.mockRestore())
-    expect(await transact('select @late')).toBeNull()
-    expect(await transact('insert into plain values (1)', 'select @late')).toBeNull()
+    await admin.query(`create function count_up() returns int return ${name} := coalesce(${name}, 0) + 1`)
+    afterTest(() => admin.query('drop function count_up'))
+    expect(await transact('select count_up()', 'select count_up()')).toBe(1)
+  })
+
+  it.each(['execute', 'trigger'])('lets no scope see the variable of a hidden program, with the grant: %s', async (grants) => {
+    const { transact, mayShare } = await openShop(grants)
+    await admin.query('create trigger hide after insert on `a[note` for each row set @hidden = greet()')
+    expect(await mayShare('insert into `a[note` values (1)', 'select 1')).toBe(isListed)
+    for (let round = 0; round < 3; round++) expect(await transact('select coalesce(@who, @hidden)')).toBeNull()
+    // Without the privilege, only MySQL can tell that no trigger has run.
+    const isKnown = isListed || grants === 'trigger' || mysqld() !== null
+    expect(await mayShare('insert into plain values (1)', 'select row_count()', 'update plain set id = 2')).toBe(isKnown)
+  })
+
+  it('shares a session with a trigger that is seen to call nothing', async () => {
+    const { transact, mayShare } = await openShop('trigger')
+    await admin.query('drop trigger on_note; create trigger stamp before insert on plain for each row set new.id = (@id := new.id) + 1')
+    expect(await mayShare('insert into plain values (1)', 'insert into plain values (2)')).toBe(true)
+    expect(await transact('insert into plain values (1)', 'select @id')).toBeNull()
   })
 
   it.runIf(isListed)(
@@ -293,7 +376,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     async (grants) => {
       const { participant } = await openShop(grants)
       const findings = (await participant.check()).filter(({ name }) => name === 'stored programs')
-      expect(findings.map(({ level }) => level)).toEqual(isListed || (grants === undefined && mysqld() !== null) ? [] : ['warning'])
+      expect(findings.map(({ level }) => level)).toEqual(isListed || grants === undefined ? [] : ['warning'])
     },
   )
 })

@@ -158,6 +158,10 @@ export class TwoPhaseBatch implements Batch {
       }
     }
     try {
+      if (record.isShared === true && (await this.#global.keptScopesApart?.()) === false) {
+        refused = new HeadraceError('sql-failed', 'A command whose stored programs leave session state must commit alone.')
+        throw refused
+      }
       const receipt = await this.#global.commit({ decide })
       const { decided } = receipt
       if (decided === undefined) throw refused
@@ -165,7 +169,7 @@ export class TwoPhaseBatch implements Batch {
       if (visible === null) return decided
       return { ...decided, visible: decided.visible === null ? visible : settleAll(decided.visible, visible) }
     } catch (error) {
-      await this.#inner.abort()
+      await Promise.all([this.#inner.abort(), this.#global.abort()])
       if (refused === null && !isConflict(error)) this.#hooks.markSuspect()
       throw refused ?? this.#failures.translateTimeout(error)
     }

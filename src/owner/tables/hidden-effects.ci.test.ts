@@ -95,6 +95,44 @@ it.for(['sqlite', 'mariadb', 'postgres'] as const)(
   },
 )
 
+it.skipIf(noMariadb !== null)(
+  `commits a command alone if its trigger leaves a setting${skipSuffix(noMariadb)}`,
+  { timeout: 60_000 },
+  async () => {
+    const { handle, runExternal } = await openDatabase(
+      'mariadb',
+      `create table doc (n int); create trigger widen before insert on doc for each row
+      set new.n = @@max_sort_length, session max_sort_length = @@max_sort_length + 1`,
+    )
+    const shop = await startSteps({ doc: table(handle, 'doc') })
+    const insert: Step = ({ doc }) => doc.insert({ n: 0 })
+    expect(await shop.batch(insert, insert, insert)).toEqual([null, null, null])
+    expect(await runExternal('select n - @@max_sort_length as n from doc')).toEqual(Array(3).fill({ n: 0 }))
+  },
+)
+
+it.skipIf(noMariadb !== null)(
+  `fires ON UPDATE although the writes of a batch cancel out${skipSuffix(noMariadb)}`,
+  { timeout: 60_000 },
+  async () => {
+    const { handle, runExternal } = await openDatabase(
+      'mariadb',
+      `create table doc (id int primary key, n int, at datetime(6) on update now(6)); insert into doc (id, n) values (1, 0), (2, 0), (3, 0)`,
+    )
+    const shop = await startSteps({ doc: table<Row>(handle, 'doc').key('id') })
+    const write =
+      (n: number): Step =>
+      async ({ doc }) => {
+        await doc.get(1)
+        for (const id of [1, 2]) doc.update(id, { n })
+        doc.update(3, { n: 0 })
+        doc.upsert({ id: 4, n: 1 }, { add: ['n'] })
+      }
+    await shop.batch(write(0), write(1), write(2), write(0))
+    expect(await runExternal('select id from doc where at is not null order by id')).toEqual([{ id: 1 }, { id: 2 }, { id: 4 }])
+  },
+)
+
 it.skipIf(noMariadb !== null)(`keeps the order of uuid_short()${skipSuffix(noMariadb)}`, { timeout: 60_000 }, async () => {
   const numbered = (name: string, column: string) => `create table ${name} (${column} bigint default (uuid_short() % 16777216), buyer text)`
   expect(await numbersOfLines('mariadb', `${numbered('cart', 'id')}; ${numbered('line', 'n')}`)).toEqual([1, 1, 1])

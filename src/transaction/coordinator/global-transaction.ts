@@ -136,6 +136,10 @@ export class OpenTransaction implements GlobalTransaction {
     return this.#branches.all().some((branch) => branch.wroteCheckedTable === true)
   }
 
+  async keptScopesApart(): Promise<boolean> {
+    return !(await Promise.all(this.#branches.all().map(async (branch) => branch.keptScopesApart?.()))).includes(false)
+  }
+
   endScope(waits: boolean): Promise<void> {
     return this.#branches.endScope(waits)
   }

@@ -1,27 +1,36 @@
 /**
  * Tells which names lead to a stored program, that is, a trigger, a function or a procedure. A statement is searched for
- * these names, so a column with the name of a view counts too. That only costs a statement.
+ * these names, so a column with the name of a view counts too. That only costs a statement. A program is *hidden* if the
+ * account cannot see its body.
  */
 import { errno } from '../../../connections/mysql/errors.ts'
 import { grantedSql, seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import { mayCallRoutine } from '../methods/raw-sql.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
 /** MySQL's views differ in their collations, which a union refuses. */
 const asText = (column: string): string => `convert(${column} using utf8mb4)`
 
 /** A view may call a function, and any program may lie behind the name of another schema. */
-const namesQuery = `select 'any' as kind, ${asText('table_name')} as name from information_schema.views where table_schema = database()
-union all select 'any', ${asText('routine_name')} from information_schema.routines where routine_schema = database()
-union all select 'any', ${asText('schema_name')} from information_schema.schemata
+const namesQuery = `select 'any' as kind, ${asText('table_name')} as name, '' as body from information_schema.views where table_schema = database()
+union all select 'any', ${asText('routine_name')}, '' from information_schema.routines where routine_schema = database()
+union all select 'any', ${asText('schema_name')}, '' from information_schema.schemata
   where schema_name not in ('information_schema', 'performance_schema', coalesce(database(), ''))
-union all select 'write', ${asText('event_object_table')} from information_schema.triggers where event_object_schema = database()
-union all select 'write', ${asText('table_name')} from information_schema.tables
-  where table_schema = database() and not (${seesTriggersSql('database()', 'false')})`
+union all select 'trigger', ${asText('event_object_table')}, ${asText('action_statement')} from information_schema.triggers
+  where event_object_schema = database()`
 
-const definitionsQuery = `select ${asText('action_statement')} as body from information_schema.triggers
+const definitionsQuery = `select 'body' as kind, '' as name, ${asText('action_statement')} as body from information_schema.triggers
   where trigger_schema <> 'sys' and action_statement like '%@%'
-union all select ${asText('routine_definition')} from information_schema.routines
-  where routine_schema <> 'sys' and routine_definition like '%@%'`
+union all select 'body', '', ${asText('routine_definition')} from information_schema.routines
+  where routine_schema <> 'sys' and (routine_definition like '%@%' or lower(routine_definition) like '%execute%')`
+
+/** Returns a `version` that changes with the results of `readProgramFilters` and `readProgramBodies`. */
+export const programsVersionQuery = `select concat(count(*), ' ', coalesce(sum(crc32(concat_ws(' ', kind, name, body))), 0)) as version
+from (${namesQuery} union all ${definitionsQuery}) as programs`
+
+const isGlobal = (privilege: string): string => grantedSql('user', 'true', privilege)
+const privilegesQuery = `select ${seesTriggersSql('database()', 'false')} as sees_triggers,
+  ${isGlobal('TRIGGER')} and (${isGlobal('SHOW_ROUTINE')} or ${isGlobal('SELECT')}) as sees_all`
 
 /** Returns a pattern that finds any of the names as a whole word. In quotes, a name's own quotes are doubled. */
 function patternOf(rows: readonly { readonly name?: unknown }[]): RegExp {
@@ -32,12 +41,35 @@ function patternOf(rows: readonly { readonly name?: unknown }[]): RegExp {
 /** `text` is the name of a table, or the `words` of a statement. */
 export type ProgramFilter = (text: string, writes: boolean) => boolean
 
-export async function readProgramFilter(query: QueryFunction): Promise<ProgramFilter> {
+export interface ProgramFilters {
+  readonly mayRun: ProgramFilter
+  readonly mayRunHidden: ProgramFilter
+  /** False if no name passes `mayRunHidden`. */
+  readonly mayHaveHidden: boolean
+  readonly seesAll: boolean
+}
+
+/** Returns true if a trigger's body names another schema or a routine, or has a comment that could conceal a call. */
+const mayCallOut = (body: string): boolean =>
+  /\bcall\b|[.#]|--|\/\*/i.test(body.replace(/\b(?:new|old)`?\.|\b\d+\.\d+\b/gi, ' ')) || mayCallRoutine(body)
+
+export async function readProgramFilters(query: QueryFunction): Promise<ProgramFilters> {
+  const [privileges] = await query(privilegesQuery)
   const rows = await query(namesQuery)
   // MariaDB leaves out a table that is being altered, with this warning.
-  if ((await query('show warnings')).some((warning) => warning['Code'] === errno.tableSkipped)) return () => true
-  const [inWrite, inRead] = [patternOf(rows), patternOf(rows.filter(({ kind }) => kind === 'any'))]
-  return (text, writes) => (writes ? inWrite : inRead).test(text)
+  const isComplete = !(await query('show warnings')).some((warning) => warning['Code'] === errno.tableSkipped)
+  const seesTriggers = Number(privileges?.['sees_triggers']) === 1
+  const filterOf = (inWrites: typeof rows): ProgramFilter => {
+    const inWrite = patternOf(inWrites)
+    return (text, writes) => !isComplete || (writes ? !seesTriggers || inWrite.test(text) : inRead.test(text))
+  }
+  const called = rows.filter(({ kind }) => kind === 'any')
+  const inRead = patternOf(called)
+  const mayRun = filterOf(rows)
+  if (Number(privileges?.['sees_all']) === 1) return { mayRun, mayRunHidden: () => false, mayHaveHidden: false, seesAll: true }
+  // A visible trigger may run a hidden program, also through another table's trigger.
+  const opaque = rows.some(({ body }) => mayCallOut(String(body)) || inRead.test(String(body))) ? rows : called
+  return { mayRun, mayRunHidden: filterOf(opaque), mayHaveHidden: !seesTriggers || opaque.length > 0, seesAll: false }
 }
 
 /** Returns the words of a statement that may be names. A name has at most 64 characters, and none beyond U+FFFF. */
@@ -54,10 +86,3 @@ union all select 1 from information_schema.routines where routine_schema = datab
 /** Returns the bodies of the stored programs that may use a user variable, as far as the account can see them. */
 export const readProgramBodies = async (query: QueryFunction): Promise<string[]> =>
   (await query(definitionsQuery)).map(({ body }) => String(body))
-
-/** Returns true if a call may run a program whose body the account cannot see. A visible program may run a hidden one. */
-export async function mayHidePrograms(query: QueryFunction): Promise<boolean> {
-  const isGlobal = (privilege: string): string => grantedSql('user', 'true', privilege)
-  const seesAll = `${isGlobal('TRIGGER')} and (${isGlobal('SHOW_ROUTINE')} or ${isGlobal('SELECT')})`
-  return (await query(`select 1 from (${namesQuery}) as names where not (${seesAll}) limit 1`)).length > 0
-}

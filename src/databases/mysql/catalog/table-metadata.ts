@@ -86,7 +86,8 @@ export class TableMetadataCache {
       `${schemaColumn} = ${schema === null ? 'database()' : this.#quote(schema)} and ${tableColumn} = ${this.#quote(tableName)}`
     const where = isTable('table_schema', 'table_name')
     const updateTriggerSql = triggerExistsSql(isTable, 'UPDATE')
-    const query = async (text: string) => rowsOf((await connection.run(text, { ...options, shape: `looking up the table ${name}` }))[0])
+    const query = async (text: string) =>
+      rowsOf((await connection.run(text, { ...options, isTraced: false, shape: `looking up the table ${name}` }))[0])
     // Read the table's definition before its other metadata. After the first statement on the table, the definition is read again
     // and compared with this one. That detects any change made during the metadata queries below.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
@@ -165,6 +166,11 @@ export class TableMetadataCache {
       )
     }
     return table
+  }
+
+  /** Returns true if the table is known to be no view, and `metadata-check.ts` can verify that. */
+  isBaseTable(name: string): boolean {
+    return typeof this.#tables.get(name)?.definition === 'string'
   }
 
   /** Drops the cached metadata of a table whose column types or keys may have changed. */

@@ -7,7 +7,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
 /** Leaves out the variables in which Headrace keeps facts about the session. */
-const isNotOwn = "variable_name not rlike '^(headrace_original_[0-9]+|had_(global|schema)_trigger_grant)$'"
+const isNotOwn = "variable_name not rlike '^(headrace_original_[0-9]+|headrace_kept|had_(global|schema)_trigger_grant)$'"
 
 /** Returns the list that the session can read, or null. A working list is never empty, because Headrace sets variables itself. */
 export async function findVariableList(query: QueryFunction, isMariadb: boolean): Promise<string | null> {
@@ -25,7 +25,12 @@ export async function findVariableList(query: QueryFunction, isMariadb: boolean)
 export const readVariableList = async (query: QueryFunction, list: string): Promise<string[]> =>
   (await query(`select variable_name as name ${list} and ${isNotOwn}`)).map(({ name }) => String(name))
 
-export const variableValuesQuery = (list: string): string => `select variable_name, hex(variable_value) ${list} order by 1`
+/** Selects the variables that are not NULL. */
+export const variableValuesQuery = (list: string): string =>
+  `select variable_name, hex(variable_value) ${list} and ${isNotOwn} and variable_value is not null order by 1`
+
+/** MySQL cuts a longer name, or overruns a buffer and may crash when the list is read. */
+export const fitsMysqlList = (variable: string): boolean => Buffer.byteLength(variable.replace(/^@`?|`$/g, '')) <= 64
 
 /** Returns the value that makes a variable most like a new one. After the literal NULL, MariaDB would keep its type. */
 export const unsetValue = (isMariadb: boolean): string => (isMariadb ? '@headrace_unset' : 'null')

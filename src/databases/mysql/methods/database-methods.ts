@@ -90,17 +90,20 @@ export class DatabaseMethods {
   async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
     const variables = variablesOf(connection)
     if (variables.needsReset(scope)) await variables.reset(connection, options)
-    if (call.method !== 'sql') {
-      if (variables.mayAssign(call)) variables.assigner = scope
-      this.#options.onUse?.(quotedTable(call.table))
-    }
+    const executionWith = (given: RunOptions) => new MethodExecution(this.#options, this.#metadataCheck, connection, given)
+    if (call.method === 'sql') return executionWith(options).sql(call, scope)
+    this.#options.onUse?.(quotedTable(call.table))
+    const effects = variables.effectsOf(call)
+    // Such a read runs no program. It fails if the table has been replaced by a view.
+    const isRead = call.method === 'selectIn' || call.method === 'selectKeys'
+    const isPlainRead = isRead && !effects.mayAssign && this.#options.catalog.isBaseTable(call.table)
     try {
-      const execution = new MethodExecution(this.#options, this.#metadataCheck, connection, options)
-      return await (call.method === 'sql' ? execution.sql(call, scope) : this.#run(call, execution))
+      return await this.#run(call, executionWith(isPlainRead ? options : await variables.enter(effects, scope, connection, options)))
     } catch (error) {
+      if (isPlainRead) variables.record(effects, scope)
       // The statement may have failed because the table was altered and its cached metadata is stale.
       const mayBeStaleMetadata = HeadraceError.is(error) && error.code === 'sql-failed' && error.details?.['errno'] !== errno.duplicateKey
-      if (mayBeStaleMetadata && call.method !== 'sql') this.#options.catalog.invalidate(call.table)
+      if (mayBeStaleMetadata) this.#options.catalog.invalidate(call.table)
       throw error
     }
   }
@@ -198,6 +201,10 @@ class MethodExecution implements StatementSender {
     return this.#options.name
   }
 
+  get isTraced(): boolean {
+    return this.#connection.state.isTraced !== false || this.#run.isTraced === true
+  }
+
   get mariadb(): boolean {
     return this.#options.mariadb
   }
@@ -212,12 +219,13 @@ class MethodExecution implements StatementSender {
     const statement = statementOf(parts, values, this.#options.name, this.#options.quote, this.#connection.state.sqlMode)
     if (statement.changedTable !== null) await this.#options.catalog.getWritable(statement.changedTable, [], this.#connection, this.#run)
     if (!statement.isPlainRead) this.#options.onWrite()
-    const options = { ...this.#run, shape: statement.shape }
+    let options: RunOptions = { ...this.#run, shape: statement.shape }
     const { earlierVariables } = this.#options
     if (earlierVariables !== undefined) refuseEarlierVariables(statement.words, earlierVariables, this.name)
-    if (!isCatalogQuery(parts)) {
+    if (isCatalogQuery(parts)) options = { ...options, isTraced: false }
+    else {
       this.#options.onUse?.(statement.words)
-      await variablesOf(this.#connection).record(statement.words, scope, this.#connection, options)
+      options = await variablesOf(this.#connection).enterSql(statement.words, scope, this.#connection, options)
     }
     if (orm !== undefined) {
       await runForOrm(this.#connection, statement, orm, options)

@@ -103,7 +103,8 @@ async function sendNoopUpdates(
   calls: readonly (readonly string[])[],
 ): Promise<{ readonly results: Result[]; readonly kept: string }> {
   const { table } = input
-  const read = `select concat(@headrace_kept) as kept, ${table.updateTriggerSql} as has_trigger`
+  // The trace would take the query for a hidden program. An account that needs the trace could not see a new trigger.
+  const read = `select concat(@headrace_kept) as kept, ${sender.isTraced && table.observesUpdates === 'unknown' ? 'false' : table.updateTriggerSql} as has_trigger`
   const results: Result[] = []
   for (const [at, texts] of calls.entries()) {
     const [before, after] = [at === 0 ? [`set @headrace_kept = ${initial}`] : [], at === calls.length - 1 ? [read] : []]

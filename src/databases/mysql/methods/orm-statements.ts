@@ -28,7 +28,7 @@ export async function runForOrm(
         }
         if (!connection.foundRows && !Array.isArray(result)) countFoundRows(result as ResultSetHeader, statement)
         orm.receive([result, fields])
-        resolve([])
+        resolve([result as Result])
       })
     })
   try {

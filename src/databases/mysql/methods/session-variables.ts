@@ -1,82 +1,147 @@
 /**
- * Keeps the user variables of one scope from the next one. A scope is a command, a query's snapshot, or a single read. A
+ * Keeps the session state of one scope from the next one. A scope is a command, a query's snapshot, or a single read. A
  * variable such as `@tenant` belongs to the session, and no rollback clears it. So after a scope whose statements or
- * stored programs may have assigned one, the variables are reset.
+ * stored programs may have assigned one, the variables are *reset*.
  *
  * A reset restores the originals, which are the values that a pool or `init_connect` has given the new session. It takes
  * the names from the server's list of the session's variables. If the account cannot read that list, they come from the
  * app's statements and from the bodies of stored programs. A reset also restores some settings, which a program may change.
+ *
+ * A *check* finds what the resets have missed: a program that is too new to be known, a hidden program whose variables
+ * are not listed, or another setting. The session is then *spoiled*. It is closed, and a batch that has shared it is split.
  */
 import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
-import { rowsOf } from '../../../connections/mysql/results.ts'
+import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
-import { type ProgramFilter, readProgramBodies, readProgramFilter } from '../catalog/stored-programs.ts'
-import { clearingStatements, findVariableList, readVariableList, unsetValue, variableValuesQuery } from '../catalog/variable-list.ts'
+import { type Programs, readPrograms } from '../catalog/program-summary.ts'
+import { programsVersionQuery } from '../catalog/stored-programs.ts'
+import { clearingStatements, fitsMysqlList, readVariableList, unsetValue, variableValuesQuery } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 import { mayCallRoutine } from './raw-sql.ts'
 import { assignedBy, variableNamed, variablesIn } from './user-variables.ts'
-
-/** How long the description of the stored programs is used before it is read again, in milliseconds. */
-const programsTtlMs = 5_000
 
 /** Matches a statement whose result would change if another statement were sent before it. */
 const readsLastResult = /\b(?:row_count|found_rows)\s*\(|^\W*get\b|@@[\w.]*(?:warning|error)_count/i
 const writeKeyword = /\b(?:insert|replace|update|delete)\b/i
 
-/** The settings that change results, and that every account may set. The server itself restores the SQL mode after a program. */
-const settings = `time_zone foreign_key_checks unique_checks sql_select_limit sql_auto_is_null group_concat_max_len
-  div_precision_increment lc_time_names default_week_format`
-  .split(/\s+/)
-  .map((name) => `@@session.${name}`)
+/** The settings that programs usually change. The server itself restores the SQL mode after a program. */
+const settings = `time_zone foreign_key_checks unique_checks sql_select_limit sql_auto_is_null sql_safe_updates group_concat_max_len
+  div_precision_increment lc_time_names default_week_format`.split(/\s+/)
+const settingExpressions = settings.map((name) => `@@session.${name}`)
 
-interface Programs {
-  readonly mayRun: ProgramFilter
-  readonly isMariadb: boolean
-  /** The result of `findVariableList`. */
-  readonly list: string | null
-  /** The variables that the programs mention, sorted. Empty if there is a list. */
-  readonly variables: readonly string[]
-  readonly expiresAt: number
+/** MySQL's optimizer trace marks a statement that has run a program which the account may not see. It records this many statements. */
+const tracesMax = 10_000
+const startTraces = `optimizer_trace_max_mem_size = 0, optimizer_trace_offset = 0, optimizer_trace_limit = ${tracesMax}`
+const hiddenRunQuery = `select coalesce(max(insufficient_privileges), 0) or count(*) >= ${tracesMax} as has_run from information_schema.optimizer_trace`
+
+/** What a call may do to the session. */
+export interface Effects {
+  readonly mayAssign: boolean
+  readonly mayRunHidden: boolean
 }
+
+const textOf = (results: readonly Result[]): string => JSON.stringify(results.map(rowsOf))
 
 export class SessionVariables {
   /** The scope that may have assigned a variable since the last reset. */
   assigner: object | null = null
+  /** True if a call of the app has run since the last check that the session has passed. */
+  needsCheck = false
+  /** The scope whose calls are assumed to have assigned nothing, although no check has confirmed it. `this` stands for several. */
+  #unconfirmed: object | null = null
+  #isSpoiled = false
   #programs: Programs
+  /** The results of `#stateQueries` in the new session. */
+  #cleanState = ''
   readonly #multiStatements: boolean
   /** Maps a variable or a setting to the expression for its original. */
   readonly #originals = new Map<string, string>()
+  /** The variables whose originals a session could not save in time. All sessions of a guard share this set. */
+  readonly #savedAtStart: Set<string>
 
-  constructor(programs: Programs, multiStatements: boolean) {
+  constructor(programs: Programs, multiStatements: boolean, savedAtStart: Set<string>) {
+    this.#savedAtStart = savedAtStart
     this.#programs = programs
     this.#multiStatements = multiStatements
+  }
+
+  async start(connection: Connection, options: RunOptions): Promise<void> {
+    const { list, variables } = this.#programs
+    const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
+    const names = list === null ? variables : (await readVariableList(query, list)).map(variableNamed)
+    await this.#saveOriginals([...settingExpressions, ...names, ...this.#savedAtStart], connection, options)
+    const watch = `set session_track_system_variables = '*'${this.#canTrace ? `, ${startTraces}` : ''}`
+    this.#cleanState = textOf((await runAll(connection, [watch, ...this.#stateQueries], this.#multiStatements, options)).slice(1))
+    connection.state.changedSettings.clear()
   }
 
   /** Returns false if the programs now use other variables, whose originals this session may have lost. */
   adopt(programs: Programs): boolean {
     if (programs === this.#programs) return true
     if (programs.list !== this.#programs.list || String(programs.variables) !== String(this.#programs.variables)) return false
-    // A program that was not known yet may have run.
-    this.assigner = programs
     this.#programs = programs
     return true
   }
 
-  mayAssign({ method, table }: TableCall): boolean {
-    return this.#programs.mayRun(table, method !== 'selectIn' && method !== 'selectKeys')
+  effectsOf({ method, table }: TableCall): Effects {
+    const { mayRun, mayRunHidden, list } = this.#programs
+    const writes = method !== 'selectIn' && method !== 'selectKeys'
+    return { mayAssign: mayRun(table, writes), mayRunHidden: list === null && mayRunHidden(table, writes) }
   }
 
-  /** Call this with the `words` of an app's statement, before it is sent. */
-  async record(words: string, scope: object, connection: Connection, options: RunOptions): Promise<void> {
-    const { list, mayRun, isMariadb } = this.#programs
+  /** Returns true if the call needs a check first, because its reset would remove the signs of an unknown program. */
+  mustCheckBefore({ mayAssign }: Effects, scope: object): boolean {
+    return mayAssign && this.#programs.list !== null && this.#unconfirmed !== null && this.#unconfirmed !== scope
+  }
+
+  /** Call this before a call of the app is sent. Returns the options for its statements. */
+  async enter(effects: Effects, scope: object, connection: Connection, options: RunOptions): Promise<RunOptions> {
+    if (this.mustCheckBefore(effects, scope)) await this.check(connection, options)
+    return this.record(effects, scope) ? { ...options, isTraced: true } : options
+  }
+
+  /** Like `enter`, but sends nothing. Returns true if the call must be traced. */
+  record({ mayAssign, mayRunHidden }: Effects, scope: object): boolean {
+    this.needsCheck = true
+    if (mayAssign) [this.assigner, this.#unconfirmed] = [scope, null]
+    else if (this.assigner === null) this.#unconfirmed = (this.#unconfirmed ?? scope) === scope ? scope : this
+    this.#isSpoiled ||= mayRunHidden && !this.#canTrace
+    return mayRunHidden && this.#canTrace
+  }
+
+  /** Like `enter`, for the `words` of an app's statement. */
+  async enterSql(words: string, scope: object, connection: Connection, options: RunOptions): Promise<RunOptions> {
+    const { list, mayRun, mayRunHidden, isMariadb, hasDynamicSql } = this.#programs
+    const tooLong = list === null || isMariadb || !words.includes('@') ? undefined : variablesIn(words).find((name) => !fitsMysqlList(name))
+    if (tooLong !== undefined)
+      throw new HeadraceError('statement-refused', `The name of the variable ${tooLong} has more than 64 bytes. Shorten it for MySQL.`)
     const names = assignedBy(words)
-    if (list === null && names.length > 0 && !readsLastResult.test(words)) await this.saveOriginals(names, connection, options)
+    const unsaved = list === null ? names.filter((name) => !this.#originals.has(name)) : []
+    if (!readsLastResult.test(words)) await this.#saveOriginals(unsaved, connection, options)
+    else for (const name of unsaved) this.#savedAtStart.add(name)
+    this.#isSpoiled ||= unsaved.some((name) => !this.#originals.has(name)) || (hasDynamicSql && /^\W*call\b/i.test(words))
     for (const name of names) if (!this.#originals.has(name)) this.#originals.set(name, unsetValue(isMariadb))
-    if (names.length > 0 || mayCallRoutine(words) || mayRun(words, writeKeyword.test(words))) this.assigner = scope
+    const [calls, writes] = [mayCallRoutine(words), writeKeyword.test(words)]
+    const effects = {
+      mayAssign: names.length > 0 || calls || mayRun(words, writes),
+      mayRunHidden: list === null && (mayRunHidden(words, writes) || (calls && !this.#programs.seesAll)),
+    }
+    const needsStatement = this.mustCheckBefore(effects, scope) || (effects.mayRunHidden && connection.state.isTraced !== true)
+    if (!needsStatement || !readsLastResult.test(words)) return this.enter(effects, scope, connection, options)
+    this.record(effects, scope)
+    this.#isSpoiled = true
+    return options
+  }
+
+  /** Call this before the raw client is used, whose statements are not known. */
+  enterRaw(scope: object): void {
+    this.record({ mayAssign: true, mayRunHidden: false }, scope)
+    this.#isSpoiled ||= this.#programs.list === null
   }
 
   /** Copies the values to further variables on the server, which keeps their types. */
-  async saveOriginals(names: readonly string[], connection: Connection, options: RunOptions): Promise<void> {
+  async #saveOriginals(names: readonly string[], connection: Connection, options: RunOptions): Promise<void> {
     const unsaved = [...new Set(names)].filter((name) => !this.#originals.has(name))
     if (unsaved.length === 0) return
     const copies = unsaved.map((name, index) => [name, `@headrace_original_${this.#originals.size + index}`] as const)
@@ -94,7 +159,7 @@ export class SessionVariables {
     const { list, variables } = this.#programs
     if (this.assigner === null || (list === null && variables.length === 0)) return ''
     const text = list === null ? `select ${variables.map((name) => `hex(${name})`).join()}` : variableValuesQuery(list)
-    return JSON.stringify(rowsOf((await connection.run(text, { ...options, shape: 'the values of user variables' }))[0]))
+    return textOf(await connection.run(text, { ...options, shape: 'the values of user variables' }))
   }
 
   needsReset(scope: object): boolean {
@@ -112,6 +177,46 @@ export class SessionVariables {
     const assignments = [...this.#originals].reverse().map(([name, original]) => `${name} = ${original}`)
     return [...(list === null ? [] : clearingStatements(list, isMariadb)), `set ${assignments.join(', ')}`]
   }
+
+  /**
+   * Resets the variables if needed, and then checks the session. Returns false if it is spoiled. The statements in `then`
+   * run afterwards in any case, in the same round trip.
+   */
+  async check(connection: Connection, options: RunOptions, then: readonly string[] = []): Promise<boolean> {
+    if (!this.needsCheck || this.#isSpoiled) {
+      if (then.length > 0) await runAll(connection, then, this.#multiStatements, options)
+      return !this.#isSpoiled
+    }
+    const programs = this.#programs
+    const reset = this.assigner === null ? [] : this.resetStatements()
+    const state = this.#stateQueries
+    // The trace is read before it records the query for the version, and the SET clears it.
+    const unlisted = programs.list !== null ? [] : [this.#canTrace ? hiddenRunQuery : 'select 0 as has_run', programsVersionQuery]
+    // The response to a SET reports the settings that a function has changed during a SELECT.
+    const end = `set ${this.#canTrace ? startTraces : 'sql_auto_is_null = @@session.sql_auto_is_null'}`
+    const statements = [...reset, ...state, ...unlisted, end, ...then]
+    const results = (await runAll(connection, statements, this.#multiStatements, { shape: 'the check of the session', ...options })).slice(
+      reset.length,
+    )
+    ;[this.assigner, this.#unconfirmed] = [null, null]
+    const [hidden, version] = unlisted.map((_, index) => rowsOf(results[index])[0])
+    const isOutdated =
+      textOf(results.slice(0, state.length)) !== this.#cleanState || String(version?.['version'] ?? '') !== programs.version
+    if (isOutdated) programs.expiresAt = 0
+    const hasOtherSetting = [...connection.state.changedSettings].some((name) => !settings.includes(name))
+    this.#isSpoiled = isOutdated || hasOtherSetting || Number(hidden?.['has_run']) === 1
+    this.needsCheck = this.#isSpoiled
+    return !this.#isSpoiled
+  }
+
+  get #canTrace(): boolean {
+    return this.#programs.list === null && !this.#programs.isMariadb
+  }
+
+  get #stateQueries(): string[] {
+    const { list } = this.#programs
+    return list === null ? [] : [`select concat_ws(' ', ${settingExpressions.join()}) as settings`, variableValuesQuery(list)]
+  }
 }
 
 const sessions = new WeakMap<ConnectionState, SessionVariables>()
@@ -119,10 +224,14 @@ const sessions = new WeakMap<ConnectionState, SessionVariables>()
 /** The connection must come from `VariableGuard.acquire`. */
 export const variablesOf = ({ state }: Connection): SessionVariables => sessions.get(state) as SessionVariables
 
-/** Hands out the connections that run an app's calls, with their variables reset. */
+/** Returns true if the session needs a check before another caller gets it. */
+export const needsCheck = ({ state }: Connection): boolean => sessions.get(state)?.needsCheck === true
+
+/** Hands out the connections that run an app's calls. They must have passed their check when they were released. */
 export class VariableGuard {
   readonly #multiStatements: boolean
   readonly #isMariadb: () => boolean
+  readonly #savedAtStart = new Set<string>()
   #programs: Programs | null = null
 
   constructor(multiStatements: boolean, isMariadb: () => boolean) {
@@ -135,7 +244,7 @@ export class VariableGuard {
       const connection = await open()
       let isUsable = false
       try {
-        isUsable = await this.#prepare(connection, { ...options, shape: 'the stored programs and their variables' })
+        isUsable = await this.#prepare(connection, { ...options, isTraced: false, shape: 'the stored programs and their variables' })
         if (isUsable) return connection
       } finally {
         if (!isUsable) connection.destroy()
@@ -145,27 +254,13 @@ export class VariableGuard {
 
   /** Returns false if the session must be replaced. */
   async #prepare(connection: Connection, options: RunOptions): Promise<boolean> {
-    const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
-    let session = sessions.get(connection.state)
-    // A setting that a program has left could cut the following results short.
-    if (session?.assigner != null) await session.reset(connection, options)
     if (this.#programs === null || performance.now() > this.#programs.expiresAt)
-      this.#programs = await readPrograms(query, this.#isMariadb())
-    const programs = this.#programs
-    if (session === undefined) {
-      session = new SessionVariables(programs, this.#multiStatements)
-      const names = programs.list === null ? programs.variables : (await readVariableList(query, programs.list)).map(variableNamed)
-      await session.saveOriginals([...settings, ...names], connection, options)
-      sessions.set(connection.state, session)
-    }
-    if (!session.adopt(programs)) return false
-    if (session.assigner !== null) await session.reset(connection, options)
+      this.#programs = await readPrograms(async (text) => rowsOf((await connection.run(text, options))[0]), this.#isMariadb())
+    const known = sessions.get(connection.state)
+    if (known !== undefined) return known.adopt(this.#programs)
+    const session = new SessionVariables(this.#programs, this.#multiStatements, this.#savedAtStart)
+    await session.start(connection, options)
+    sessions.set(connection.state, session)
     return true
   }
-}
-
-async function readPrograms(query: QueryFunction, isMariadb: boolean): Promise<Programs> {
-  const list = await findVariableList(query, isMariadb)
-  const variables = list === null ? [...new Set((await readProgramBodies(query)).flatMap(variablesIn))].sort() : []
-  return { isMariadb, list, variables, mayRun: await readProgramFilter(query), expiresAt: performance.now() + programsTtlMs }
 }

@@ -18,6 +18,8 @@ export interface StatementSender {
   /** The name of the database, for error messages. */
   readonly name: string
   readonly mariadb: boolean
+  /** True if the optimizer trace may record the statements. */
+  readonly isTraced: boolean
   /** Runs the statements and returns one result for each. Uses a single round trip if the pool allows it. */
   send(table: TableMetadata, texts: readonly string[], shape: string): Promise<Result[]>
   /** Splits the rows into chunks that each fit into one statement. */

@@ -7,7 +7,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
 import type { DatabaseMethods } from './database-methods.ts'
-import { variablesOf } from './session-variables.ts'
+import { type Effects, variablesOf } from './session-variables.ts'
 
 /** Fewer calls are sent one by one, so that a lock timeout shows which rows were locked. */
 const callsMin = 4
@@ -55,21 +55,31 @@ export class WritePipeline {
     const connection = this.#connection
     const variables = variablesOf(connection)
     let [text, end, { assigner }] = ['savepoint headrace_writes', at, variables]
-    let usesVariables = assigner !== null
+    const entered: [Effects, object][] = []
     for (const { call, scope } of this.calls.slice(at, at + callsMax)) {
       const statements = await this.#methods.statementsOf(call, connection, options)
+      const effects = variables.effectsOf(call)
       const needsReset = assigner !== null && assigner !== scope
       const longer = [text, ...(needsReset ? variables.resetStatements() : []), ...(statements ?? [])].join('; ')
       if (statements === null || longer.length > charactersMax || !connection.fits(longer)) break
+      // A check needs a round trip of its own.
+      const followsOtherScope = assigner === null && entered.some(([, earlier]) => earlier !== scope)
+      if (variables.mustCheckBefore(effects, scope) || (effects.mayAssign && followsOtherScope)) break
       ;[text, end] = [longer, end + 1]
-      if (needsReset) assigner = null
-      if (variables.mayAssign(call)) [assigner, usesVariables] = [scope, true]
+      entered.push([effects, scope])
+      assigner = effects.mayAssign ? scope : needsReset ? null : assigner
     }
     if (end - at < 2) return
     this.#sent = { end, isApplied: false }
+    const usesVariables = variables.assigner !== null || entered.some(([{ mayAssign }]) => mayAssign)
+    let isTraced = false
+    for (const [effects, scope] of entered) {
+      if (variables.needsReset(scope)) variables.assigner = null
+      isTraced = variables.record(effects, scope) || isTraced
+    }
     if (usesVariables) variables.assigner = this
     try {
-      await connection.run(text, { ...options, shape: 'the writes of several commands' })
+      await connection.run(text, { ...options, ...(isTraced && { isTraced }), shape: 'the writes of several commands' })
       variables.assigner = assigner
       this.#sent.isApplied = true
     } catch (error) {

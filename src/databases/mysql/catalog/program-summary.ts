@@ -1,0 +1,32 @@
+/** Sums up what is known about a database's stored programs and their variables, for `methods/session-variables.ts`. */
+import { variablesIn } from '../methods/user-variables.ts'
+import type { QueryFunction } from '../system-tables/location.ts'
+import { type ProgramFilters, programsVersionQuery, readProgramBodies, readProgramFilters } from './stored-programs.ts'
+import { findVariableList, fitsMysqlList } from './variable-list.ts'
+
+/** How long the description of the stored programs is used before it is read again, in milliseconds. */
+const programsTtlMs = 5_000
+
+export interface Programs extends ProgramFilters {
+  readonly isMariadb: boolean
+  /** The result of `findVariableList`. */
+  readonly list: string | null
+  /** The variables that the programs mention, sorted, and the result of `programsVersionQuery`. Empty if there is a list. */
+  readonly variables: readonly string[]
+  readonly version: string
+  /** True if there is no list, and a procedure may build the name of a variable at run time. */
+  readonly hasDynamicSql: boolean
+  expiresAt: number
+}
+
+export async function readPrograms(query: QueryFunction, isMariadb: boolean): Promise<Programs> {
+  const mayList = isMariadb || (await readProgramBodies(query)).flatMap(variablesIn).every(fitsMysqlList)
+  const list = mayList ? await findVariableList(query, isMariadb) : null
+  // The version comes first, so that it cannot be newer than the rest.
+  const version = list === null ? String((await query(programsVersionQuery))[0]?.['version']) : ''
+  const bodies = list === null ? await readProgramBodies(query) : []
+  const variables = [...new Set(bodies.flatMap(variablesIn))].sort()
+  const hasDynamicSql = bodies.some((body) => /\bexecute\b/i.test(body))
+  const filters = await readProgramFilters(query)
+  return { isMariadb, list, variables, version, hasDynamicSql, ...filters, expiresAt: performance.now() + programsTtlMs }
+}
