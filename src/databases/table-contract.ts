@@ -180,10 +180,10 @@ export interface TableCatalog {
   /** Returns true if reading the table or view may run a function that writes. The name may differ from the real one in case. */
   readMayWrite?(database: ReadDatabase, name: string): Promise<boolean>
   /**
-   * Waits until the transactions that are prepared now, and may have written these tables, have ended. Rejects with
-   * 'row-locked' after the timeout for locks. Set if a locking read does not wait for their new rows.
+   * Waits until the transactions that are prepared now, and have written these tables or their parents, have ended. Null
+   * stands for all tables. Rejects with 'row-locked' after the timeout for locks. Set if a locking read does not wait for their new rows.
    */
-  awaitPrepared?(database: ReadDatabase, tables: readonly TableSchema[]): Promise<unknown>
+  awaitPrepared?(database: ReadDatabase, tables: readonly TableSchema[] | null): Promise<unknown>
   /** Reads the schema of a table. Resolves with null if the table does not exist. */
   describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
   /**

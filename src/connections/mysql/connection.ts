@@ -294,10 +294,10 @@ export class Connection {
   }
 }
 
-/** An app cannot send SET. MySQL reports the id of every statement as a setting. */
+/** An app cannot send SET. The servers also report the ids of statements and commits as settings. */
 function isOwnSetting(name: string, text: string): boolean {
   const named = /^(?:tx|transaction)_(?:isolation|read_only)$/.test(name) ? 'transaction isolation' : name
-  return name === 'statement_id' || name.startsWith('optimizer_trace') || (text.startsWith('set ') && text.includes(named))
+  return /^(?:statement_id|last_gtid|optimizer_trace.*)$/.test(name) || (text.startsWith('set ') && text.includes(named))
 }
 
 /** Runs the statements in one call if the pool allows multiple statements, and otherwise one by one. */

@@ -297,7 +297,7 @@ async function checkStoredPrograms(query: QueryFunction, name: string): Promise<
     {
       name: 'stored programs',
       level: 'warning',
-      message: `MySQL '${name}' may hide triggers or routines from the account. Commands that run one are slow, because each then needs its own transaction and session.`,
+      message: `MySQL '${name}' may hide views, triggers or routines from the account. Commands and queries that use one are slow, because each then needs its own session.`,
       remedy: isMariadb
         ? 'Turn on the plugin user_variables.'
         : 'grant select on performance_schema.user_variables_by_thread to the account, and keep the performance schema on.',

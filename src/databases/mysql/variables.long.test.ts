@@ -32,7 +32,9 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
   let admin: mysql2.Connection
   let count = 0
   beforeAll(async () => {
-    server = await startMariadb({ settings: { [mysqld() === null ? 'user_variables' : 'performance_schema']: isListed ? 'ON' : 'OFF' } })
+    const list = mysqld() === null ? 'user_variables' : 'performance_schema'
+    const binlog = { log_bin: 'binlog', binlog_format: 'ROW', log_bin_trust_function_creators: 1 }
+    server = await startMariadb({ settings: { [list]: isListed ? 'ON' : 'OFF', ...binlog } })
     admin = await mysql2.createConnection({ uri: server.url, multipleStatements: true })
     await admin.query('set global group_concat_max_len = 1024')
   })
@@ -298,6 +300,18 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     const { transact, mayShare } = await openShop()
     await mayShare('select @region := row_count()', 'select 1')
     expect([await transact('select @region'), await mayShare('select @region := row_count()', 'select 1')]).toEqual(['eu', true])
+  })
+
+  it('keeps a session whose commits have changed nothing in it', async () => {
+    const { participant } = await openShop()
+    const sessions = new Set()
+    for (let id = 0; id < 4; id++) {
+      const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+      await branch.database.insertMany('plain', [{ id }], { onConflict: 'ignore' })
+      sessions.add(await value(branch.database, 'select connection_id()'))
+      await branch.commit()
+    }
+    expect(sessions.size).toBe(1)
   })
 
   it('resets the variables of the raw client', async () => {

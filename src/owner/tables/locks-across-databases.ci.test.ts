@@ -9,6 +9,11 @@ import { accept, type Row, table } from '../../index.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 const columns = '(id int primary key, room int, n int)'
+const triggers = {
+  postgres: `create function keep() returns trigger language plpgsql as $$ begin return new; end $$;
+    create trigger keep before insert on booking for each row execute function keep()`,
+  mariadb: 'create trigger keep before insert on booking for each row set new.n = new.n',
+}
 
 describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
   `with bookings on %s${skipSuffix(missing)}`,
@@ -18,11 +23,11 @@ describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
       const hotel = await openDatabase('postgres', 'create table room (id int primary key); insert into room values (1)', 'hotel')
       const { handle, runExternal } = await openDatabase(
         engine,
-        `create table booking ${columns}; create table price ${columns}; create table other ${columns}`,
+        `create table booking ${columns}; create table price (place int primary key, id int not null unique, n int); create table other ${columns}; ${triggers[engine]}`,
       )
       const shop = await startSteps({
         rooms: table<Row>(hotel.handle, 'room').key('id'),
-        bookings: table<Row>(handle, 'booking').key('id'),
+        bookings: table<Row>(handle, 'booking', { triggersSet: [] }).key('id'),
         prices: table<Row>(handle, 'price', { readOnly: true }).key('id'),
       })
       /** Prepares a transaction that inserts a row into the table, and returns a function that commits it. */
@@ -68,6 +73,18 @@ describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
       await commit()
       expect(await counted).toEqual([1])
     })
+
+    if (engine === 'mariadb')
+      it('finds a row of a readOnly table that another transaction replaces', async () => {
+        const shop = await start()
+        for (const step of ['insert into price values (9, 1, 4)', 'begin', 'delete from price where id = 1']) await shop.runExternal(step)
+        const locked = vi.fn()
+        const results = shop.batch(async ({ rooms, prices }) => locked(await rooms.get(1)) ?? accept((await prices.get(1))?.n ?? null))
+        await vi.waitFor(() => expect(locked).toHaveBeenCalled(), { timeout: 20_000, interval: 2 })
+        await setTimeout(200)
+        for (const step of ['insert into price values (2, 1, 5)', 'commit']) await shop.runExternal(step)
+        expect(await results).toEqual([5])
+      })
 
     it('writes after the lock of a row that is not stored yet', async () => {
       const shop = await start()

@@ -18,6 +18,11 @@ export function preparedWaitOf(tables: readonly BoundTable[]): (() => Promise<un
   const waiting = tables.filter(({ spansDatabases, catalog }) => spansDatabases && catalog.awaitPrepared !== undefined)
   if (waiting.length === 0) return null
   const byDatabase = [...groupBy(waiting, ({ database }) => database)]
-  const schemasOf = (own: readonly BoundTable[]) => own.map(({ schema }) => schema)
-  return () => Promise.all(byDatabase.map(async ([database, own]) => own[0].catalog.awaitPrepared?.(database, schemasOf(own))))
+  const usedBy = (own: readonly BoundTable[]) => (own.some(mayUseAnyTable) ? null : own.map(({ schema }) => schema))
+  return () => Promise.all(byDatabase.map(async ([database, own]) => own[0].catalog.awaitPrepared?.(database, usedBy(own))))
 }
+
+const mayUseAnyTable = ({ schema, isWritable, anyWriteFallback }: BoundTable): boolean =>
+  schema.readsOtherRows === true ||
+  schema.needsFallback === true ||
+  (isWritable && (anyWriteFallback !== null || schema.needsOrder === true))

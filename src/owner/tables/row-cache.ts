@@ -114,8 +114,9 @@ export class RowCache {
       for (const lookups of groupBy(cache.requested, groupOf).values()) {
         const distinct = [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
         const { kind } = lookups[0]
+        const followsLock = table.spansDatabases && lookups.some(({ after }) => after > 0)
         if (kind === 'id') reservations.push([table, distinct])
-        else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct))
+        else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct, followsLock))
       }
       cache.requested = []
     }
@@ -220,9 +221,8 @@ export class RowCache {
     this.lastEvictionReason = { reason: 'dependent-read', table: schema.name, detail: null }
   }
 
-  async #read(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
+  async #read(table: BoundTable, lookups: readonly Lookup[], followsLock: boolean): Promise<() => void> {
     const wheres = lookups.map(({ where }) => where)
-    const followsLock = table.spansDatabases && this.waves > 1
     const rows = await select(table, wheres, lookups[0]?.kind === 'find' ? findRowsMax + 1 : undefined, followsLock)
     return () => {
       this.#rowsRead += rows.length

@@ -11,9 +11,10 @@ export interface Programs extends ProgramFilters {
   readonly isMariadb: boolean
   /** The result of `findVariableList`. */
   readonly list: string | null
-  /** The variables that the programs mention, sorted, and the result of `programsVersionQuery`. Empty if there is a list. */
+  /** The variables that the programs mention, sorted, and the results of `programsVersionQuery`. Empty if there is a list. */
   readonly variables: readonly string[]
   readonly version: string
+  readonly readOnlyVersion: string
   /** True if there is no list, and a procedure may build the name of a variable at run time. */
   readonly hasDynamicSql: boolean
   expiresAt: number
@@ -22,11 +23,13 @@ export interface Programs extends ProgramFilters {
 export async function readPrograms(query: QueryFunction, isMariadb: boolean): Promise<Programs> {
   const mayList = isMariadb || (await readProgramBodies(query)).flatMap(variablesIn).every(fitsMysqlList)
   const list = mayList ? await findVariableList(query, isMariadb) : null
-  // The version comes first, so that it cannot be newer than the rest.
-  const version = list === null ? String((await query(programsVersionQuery))[0]?.['version']) : ''
+  // The versions come first, so that they cannot be newer than the rest.
+  const readVersion = async (isReadOnly: boolean): Promise<string> =>
+    list === null ? String((await query(programsVersionQuery(isReadOnly)))[0]?.['version']) : ''
+  const [version, readOnlyVersion] = [await readVersion(false), await readVersion(true)]
   const bodies = list === null ? await readProgramBodies(query) : []
   const variables = [...new Set(bodies.flatMap(variablesIn))].sort()
   const hasDynamicSql = bodies.some((body) => /\bexecute\b/i.test(body))
   const filters = await readProgramFilters(query)
-  return { isMariadb, list, variables, version, hasDynamicSql, ...filters, expiresAt: performance.now() + programsTtlMs }
+  return { isMariadb, list, variables, version, readOnlyVersion, hasDynamicSql, ...filters, expiresAt: performance.now() + programsTtlMs }
 }

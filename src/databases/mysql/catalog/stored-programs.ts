@@ -12,21 +12,28 @@ import type { QueryFunction } from '../system-tables/location.ts'
 const asText = (column: string): string => `convert(${column} using utf8mb4)`
 
 /** A view may call a function, and any program may lie behind the name of another schema. */
-const namesQuery = `select 'any' as kind, ${asText('table_name')} as name, '' as body from information_schema.views where table_schema = database()
+const calledNames = `select 'any' as kind, ${asText('table_name')} as name, '' as body from information_schema.views where table_schema = database()
 union all select 'any', ${asText('routine_name')}, '' from information_schema.routines where routine_schema = database()
 union all select 'any', ${asText('schema_name')}, '' from information_schema.schemata
-  where schema_name not in ('information_schema', 'performance_schema', coalesce(database(), ''))
-union all select 'trigger', ${asText('event_object_table')}, ${asText('action_statement')} from information_schema.triggers
+  where schema_name not in ('information_schema', 'performance_schema', coalesce(database(), ''))`
+const triggerNames = `select 'trigger', ${asText('event_object_table')}, ${asText('action_statement')} from information_schema.triggers
   where event_object_schema = database()`
-
-const definitionsQuery = `select 'body' as kind, '' as name, ${asText('action_statement')} as body from information_schema.triggers
-  where trigger_schema <> 'sys' and action_statement like '%@%'
-union all select 'body', '', ${asText('routine_definition')} from information_schema.routines
+const routineBodies = `select 'body' as kind, '' as name, ${asText('routine_definition')} as body from information_schema.routines
   where routine_schema <> 'sys' and (routine_definition like '%@%' or lower(routine_definition) like '%execute%')`
+const triggerBodies = `select 'body', '', ${asText('action_statement')} from information_schema.triggers
+  where trigger_schema <> 'sys' and action_statement like '%@%'`
 
-/** Returns a `version` that changes with the results of `readProgramFilters` and `readProgramBodies`. */
-export const programsVersionQuery = `select concat(count(*), ' ', coalesce(sum(crc32(concat_ws(' ', kind, name, body))), 0)) as version
-from (${namesQuery} union all ${definitionsQuery}) as programs`
+const unionOf = (...queries: string[]): string => queries.join('\nunion all ')
+const namesQuery = unionOf(calledNames, triggerNames)
+const definitionsQuery = unionOf(routineBodies, triggerBodies)
+
+/**
+ * Returns a query for a `version` that changes with the results of `readProgramFilters` and `readProgramBodies`. A
+ * read-only session runs no trigger.
+ */
+export const programsVersionQuery = (isReadOnly: boolean): string =>
+  `select concat(count(*), ' ', coalesce(sum(crc32(concat_ws(' ', kind, name, body))), 0)) as version
+from (${isReadOnly ? unionOf(calledNames, routineBodies) : unionOf(namesQuery, definitionsQuery)}) as programs`
 
 const isGlobal = (privilege: string): string => grantedSql('user', 'true', privilege)
 const privilegesQuery = `select ${seesTriggersSql('database()', 'false')} as sees_triggers,

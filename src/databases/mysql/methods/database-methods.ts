@@ -268,7 +268,8 @@ class MethodExecution implements StatementSender {
     const foundBy = new Map<SqlValue | undefined, string>()
     const limit = options.limit === undefined ? '' : ` limit ${Math.trunc(options.limit)}`
     // A scan that has waited for a lock continues from its position in the index. It misses a replacement with a lower primary key.
-    const rowKey = options.lock === true && options.rowKey !== undefined ? keySignatureOf(options.rowKey) : null
+    const isLocking = options.lock === true || options.waitsForWriters === true
+    const rowKey = isLocking && options.rowKey !== undefined ? keySignatureOf(options.rowKey) : null
     const mayMissRows = (count: number): boolean =>
       rowKey !== null &&
       rowKey !== keySignatureOf(table.primaryKey) &&

@@ -188,10 +188,11 @@ export class SessionVariables {
       return !this.#isSpoiled
     }
     const programs = this.#programs
+    const { readOnly, changedSettings } = connection.state
     const reset = this.assigner === null ? [] : this.resetStatements()
     const state = this.#stateQueries
     // The trace is read before it records the query for the version, and the SET clears it.
-    const unlisted = programs.list !== null ? [] : [this.#canTrace ? hiddenRunQuery : 'select 0 as has_run', programsVersionQuery]
+    const unlisted = programs.list !== null ? [] : [this.#canTrace ? hiddenRunQuery : 'select 0 as has_run', programsVersionQuery(readOnly)]
     // The response to a SET reports the settings that a function has changed during a SELECT.
     const end = `set ${this.#canTrace ? startTraces : 'sql_auto_is_null = @@session.sql_auto_is_null'}`
     const statements = [...reset, ...state, ...unlisted, end, ...then]
@@ -201,9 +202,10 @@ export class SessionVariables {
     ;[this.assigner, this.#unconfirmed] = [null, null]
     const [hidden, version] = unlisted.map((_, index) => rowsOf(results[index])[0])
     const isOutdated =
-      textOf(results.slice(0, state.length)) !== this.#cleanState || String(version?.['version'] ?? '') !== programs.version
+      textOf(results.slice(0, state.length)) !== this.#cleanState ||
+      String(version?.['version'] ?? '') !== (readOnly ? programs.readOnlyVersion : programs.version)
     if (isOutdated) programs.expiresAt = 0
-    const hasOtherSetting = [...connection.state.changedSettings].some((name) => !settings.includes(name))
+    const hasOtherSetting = [...changedSettings].some((name) => !settings.includes(name))
     this.#isSpoiled = isOutdated || hasOtherSetting || Number(hidden?.['has_run']) === 1
     this.needsCheck = this.#isSpoiled
     return !this.#isSpoiled
