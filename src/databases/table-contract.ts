@@ -181,7 +181,7 @@ export interface TableCatalog {
   readMayWrite?(database: ReadDatabase, name: string): Promise<boolean>
   /**
    * Waits until the transactions that are prepared now, and have written these tables or their parents, have ended. Null
-   * stands for all tables. Rejects with 'row-locked' after the timeout for locks. Set if a locking read does not wait for their new rows.
+   * stands for all tables. Rejects with 'row-locked' after the timeout for locks. An engine may leave the wait to its locks.
    */
   awaitPrepared?(database: ReadDatabase, tables: readonly TableSchema[] | null): Promise<unknown>
   /** Reads the schema of a table. Resolves with null if the table does not exist. */

@@ -36,6 +36,7 @@ import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHo
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
+import { awaitsPrepared, listPreparedSql, pollPrepared } from './catalog/prepared-writers.ts'
 import { namesInSql, viewOrRoutineQuery } from './catalog/stored-programs.ts'
 import { isCatalogQuery } from '../sql/table-schema.ts'
 import { variablesOf } from './methods/session-variables.ts'
@@ -400,6 +401,10 @@ export class MysqlBranch implements Branch {
     if (request !== undefined) {
       this.#wrote = true
       return [markRow(await this.#idMarks.reserve(request, runTexts))]
+    }
+    if (awaitsPrepared(call)) {
+      const timeoutMs = this.#rowWaitMs ?? (this.#connection.state.lockWaitS ?? 0) * 1_000
+      return pollPrepared(async () => rowsOf((await runTexts([listPreparedSql]))[0]), timeoutMs, this.participant)
     }
     if (checksMarks(call)) return this.#idMarks.check(call, (texts) => runTexts(texts, { ...options, isTraced: false }))
     if (ids === undefined) return this.#methods.run(call, this.#connection, options, scope)

@@ -283,9 +283,10 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
   it('closes a session in which a program has changed an unusual setting', async () => {
     const { transact, mayShare } = await openShop()
     await admin.query(`create function shorten() returns int begin set max_sort_length = 99; return 1; end;
+      create procedure hush() set session_track_system_variables = '', max_sort_length = 99;
       create trigger stride before insert on plain for each row set auto_increment_increment = 5`)
     const usual = await transact('select @@max_sort_length + @@auto_increment_increment')
-    for (const statement of ['select shorten()', 'insert into plain values (1)']) {
+    for (const statement of ['select shorten()', 'call hush()', 'insert into plain values (1)']) {
       expect([await mayShare(statement, 'select 1'), await mayShare(statement)]).toEqual([false, true])
       for (let round = 0; round < 3; round++) expect(await transact('select @@max_sort_length + @@auto_increment_increment')).toBe(usual)
     }

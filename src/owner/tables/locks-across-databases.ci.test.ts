@@ -11,23 +11,27 @@ const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 const columns = '(id int primary key, room int, n int)'
 const triggers = {
   postgres: `create function keep() returns trigger language plpgsql as $$ begin return new; end $$;
-    create trigger keep before insert on booking for each row execute function keep()`,
-  mariadb: 'create trigger keep before insert on booking for each row set new.n = new.n',
+    create trigger keep before insert on booking for each row execute function keep();
+    create function seat() returns trigger language plpgsql as $$ begin new.n := (select count(*) from other); return new; end $$;
+    create trigger seat before insert on guest for each row execute function seat()`,
+  mariadb: `create trigger keep before insert on booking for each row set new.n = new.n;
+    create trigger seat before insert on guest for each row begin declare found int; select count(*) into found from other; set new.n = found; end`,
 }
 
 describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
   `with bookings on %s${skipSuffix(missing)}`,
   { timeout: 60_000 },
   (engine) => {
-    async function start() {
+    async function start(hasGuests = false) {
       const hotel = await openDatabase('postgres', 'create table room (id int primary key); insert into room values (1)', 'hotel')
       const { handle, runExternal } = await openDatabase(
         engine,
-        `create table booking ${columns}; create table price (place int primary key, id int not null unique, n int); create table other ${columns}; ${triggers[engine]}`,
+        `create table booking ${columns}; create table price (place int primary key, id int not null unique, n int); create table other ${columns}; create table guest ${columns}; ${triggers[engine]}`,
       )
       const shop = await startSteps({
         rooms: table<Row>(hotel.handle, 'room').key('id'),
         bookings: table<Row>(handle, 'booking', { triggersSet: [] }).key('id'),
+        ...(hasGuests && { guests: table<Row>(handle, 'guest').key('id') }),
         prices: table<Row>(handle, 'price', { readOnly: true }).key('id'),
       })
       /** Prepares a transaction that inserts a row into the table, and returns a function that commits it. */
@@ -59,6 +63,36 @@ describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
         expect(await results).toEqual([result])
         expect((await shop.runExternal('select n from booking'))[0]?.['n']).toBe(stored)
       })
+    })
+
+    it.each<[string, Step, unknown]>([
+      ['other', async ({ guests }) => guests.insert({ id: 1 }) ?? accept((await guests.get(1)).n), 1],
+      ['price', async ({ rooms, prices }) => (await rooms.get(3)) ?? accept((await prices.get(1))?.n ?? null), 5],
+    ])("meets the prepared row of %s through a trigger or another command's read", async (name, use, result) => {
+      const shop = await start(name === 'other')
+      const commit = await shop.prepare(name)
+      const locked = vi.fn()
+      const results = shop.batch(
+        async ({ rooms, prices }) => void ((await rooms.get(2)) ?? (await prices.get(1))),
+        async (tables) => locked(await tables.rooms.get(1)) ?? use(tables, null),
+      )
+      await vi.waitFor(() => expect(locked).toHaveBeenCalled(), { timeout: 20_000, interval: 2 })
+      await Promise.race([results, setTimeout(300)])
+      await commit()
+      expect(await results).toEqual([null, result])
+    })
+
+    it('stays batched after a command has created the parent', async () => {
+      const shop = await start()
+      // Handlers that run together share their signal.
+      const signals = new Set()
+      const book: Step = async ({ rooms, bookings }, { position, signal }) => {
+        if ((await rooms.get(2)) === null) rooms.insert({ id: 2 })
+        bookings.insert({ id: position })
+        signals.add(signal)
+      }
+      await shop.batch(...Array(20).fill(book))
+      expect(signals.size).toBe(1)
     })
 
     it('does not wait for other tables, and outlasts a transaction that stays prepared', async () => {

@@ -61,7 +61,9 @@ export class RowCache {
   request(lookup: Lookup): boolean {
     const cache = this.#cacheFor(lookup)
     const found = cache.peek(lookup)
-    if (found !== undefined && cache.isFresh(lookup, found)) return true
+    // Two databases get their statements at the same time, so a later write could overtake the insert that takes the lock.
+    const lacksLock = found !== undefined && lookup.table.spansDatabases && cache.lockWaveOf(lookup, found) > this.waves
+    if (found !== undefined && !lacksLock && cache.isFresh(lookup, found)) return true
     cache.requested.push(lookup)
     return false
   }
@@ -114,9 +116,8 @@ export class RowCache {
       for (const lookups of groupBy(cache.requested, groupOf).values()) {
         const distinct = [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
         const { kind } = lookups[0]
-        const followsLock = table.spansDatabases && lookups.some(({ after }) => after > 0)
         if (kind === 'id') reservations.push([table, distinct])
-        else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct, followsLock))
+        else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct))
       }
       cache.requested = []
     }
@@ -221,8 +222,10 @@ export class RowCache {
     this.lastEvictionReason = { reason: 'dependent-read', table: schema.name, detail: null }
   }
 
-  async #read(table: BoundTable, lookups: readonly Lookup[], followsLock: boolean): Promise<() => void> {
+  async #read(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
     const wheres = lookups.map(({ where }) => where)
+    // Any handler that has a lock from an earlier wave may use the result.
+    const followsLock = table.spansDatabases && this.waves > 1
     const rows = await select(table, wheres, lookups[0]?.kind === 'find' ? findRowsMax + 1 : undefined, followsLock)
     return () => {
       this.#rowsRead += rows.length

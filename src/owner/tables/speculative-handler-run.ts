@@ -170,7 +170,7 @@ export class SpeculativeRun extends TableAccess {
 
   protected accept(write: Write): void {
     const { table } = write.shape
-    // Two databases get their statements at the same time, so the write could overtake the insert that takes the lock.
+    // The order of the buffered writes holds only within one database.
     const mayOvertakeLock = table.spansDatabases && this.hasUnsentLock
     if (mayOvertakeLock || this.#mayChangeRowOfTrigger(write) || this.#mayReadSequence(write)) this.#fallBack('own-write', table)
     else this.writes.push(write)

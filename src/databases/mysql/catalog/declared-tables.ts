@@ -14,6 +14,7 @@ import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { linesOf, namesIn, periodColumnsOf, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import { awaitAllPrepared } from './prepared-writers.ts'
 import { viewOrRoutineQuery } from './stored-programs.ts'
 import { type TableCondition, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, keySignatureOf, quoted, quotedTable } from './table-metadata.ts'
@@ -69,6 +70,8 @@ export const tableCatalog: TableCatalog = {
   missesReplacedRows: ({ primaryKey }, key) => keySignatureOf(key) !== keySignatureOf(primaryKey),
 
   readMayWrite: async (database, name) => (await runQuery(database, viewOrRoutineQuery(name.split('.').map(nameLiteral)))).length > 0,
+
+  awaitPrepared: async (database, tables) => (tables === null ? awaitAllPrepared(database) : undefined),
 
   async describe(database, name) {
     const [table] = await runQuery(database, tableQuery(name))

@@ -33,7 +33,8 @@ const settingExpressions = settings.map((name) => `@@session.${name}`)
 /** MySQL's optimizer trace marks a statement that has run a program which the account may not see. It records this many statements. */
 const tracesMax = 10_000
 const startTraces = `optimizer_trace_max_mem_size = 0, optimizer_trace_offset = 0, optimizer_trace_limit = ${tracesMax}`
-const hiddenRunQuery = `select coalesce(max(insufficient_privileges), 0) or count(*) >= ${tracesMax} as has_run from information_schema.optimizer_trace`
+const tracesQuery =
+  'select coalesce(max(insufficient_privileges), 0) as is_marked, count(*) as count from information_schema.optimizer_trace'
 
 /** What a call may do to the session. */
 export interface Effects {
@@ -51,6 +52,8 @@ export class SessionVariables {
   /** The scope whose calls are assumed to have assigned nothing, although no check has confirmed it. `this` stands for several. */
   #unconfirmed: object | null = null
   #isSpoiled = false
+  /** True if a call since the last check may have run a hidden program. */
+  #needsTraces = false
   #programs: Programs
   /** The results of `#stateQueries` in the new session. */
   #cleanState = ''
@@ -98,7 +101,8 @@ export class SessionVariables {
   /** Call this before a call of the app is sent. Returns the options for its statements. */
   async enter(effects: Effects, scope: object, connection: Connection, options: RunOptions): Promise<RunOptions> {
     if (this.mustCheckBefore(effects, scope)) await this.check(connection, options)
-    return this.record(effects, scope) ? { ...options, isTraced: true } : options
+    const isTraced = this.record(effects, scope) || (this.#canTrace && connection.state.readOnly)
+    return isTraced ? { ...options, isTraced: true } : options
   }
 
   /** Like `enter`, but sends nothing. Returns true if the call must be traced. */
@@ -107,6 +111,7 @@ export class SessionVariables {
     if (mayAssign) [this.assigner, this.#unconfirmed] = [scope, null]
     else if (this.assigner === null) this.#unconfirmed = (this.#unconfirmed ?? scope) === scope ? scope : this
     this.#isSpoiled ||= mayRunHidden && !this.#canTrace
+    this.#needsTraces ||= mayRunHidden
     return mayRunHidden && this.#canTrace
   }
 
@@ -183,31 +188,34 @@ export class SessionVariables {
    * run afterwards in any case, in the same round trip.
    */
   async check(connection: Connection, options: RunOptions, then: readonly string[] = []): Promise<boolean> {
+    const run = (statements: readonly string[]): Promise<Result[]> =>
+      runAll(connection, statements, this.#multiStatements, { shape: 'the check of the session', ...options })
+    const { readOnly, isTraced, changedSettings } = connection.state
+    if (this.needsCheck && readOnly && isTraced === true && this.assigner === null && !this.#isSpoiled) {
+      // The version is slow to read. A program would have added traces to that of a query's only statement, or marked it.
+      const [traces] = rowsOf((await run([tracesQuery, `set ${startTraces}`]))[0])
+      this.needsCheck = Number(traces?.['is_marked']) === 1 || Number(traces?.['count']) !== 1
+    }
     if (!this.needsCheck || this.#isSpoiled) {
-      if (then.length > 0) await runAll(connection, then, this.#multiStatements, options)
+      if (then.length > 0) await run(then)
       return !this.#isSpoiled
     }
     const programs = this.#programs
-    const { readOnly, changedSettings } = connection.state
     const reset = this.assigner === null ? [] : this.resetStatements()
     const state = this.#stateQueries
-    // The trace is read before it records the query for the version, and the SET clears it.
-    const unlisted = programs.list !== null ? [] : [this.#canTrace ? hiddenRunQuery : 'select 0 as has_run', programsVersionQuery(readOnly)]
+    // The traces are read before they include the query for the version, and the SET clears them.
+    const unlisted = programs.list === null ? [this.#canTrace ? tracesQuery : 'select 0', programsVersionQuery(readOnly)] : []
     // The response to a SET reports the settings that a function has changed during a SELECT.
     const end = `set ${this.#canTrace ? startTraces : 'sql_auto_is_null = @@session.sql_auto_is_null'}`
-    const statements = [...reset, ...state, ...unlisted, end, ...then]
-    const results = (await runAll(connection, statements, this.#multiStatements, { shape: 'the check of the session', ...options })).slice(
-      reset.length,
-    )
-    ;[this.assigner, this.#unconfirmed] = [null, null]
-    const [hidden, version] = unlisted.map((_, index) => rowsOf(results[index])[0])
+    const results = (await run([...reset, ...state, ...unlisted, end, ...then])).slice(reset.length)
+    const [traces, version] = unlisted.map((_, index) => rowsOf(results[state.length + index])[0])
     const isOutdated =
       textOf(results.slice(0, state.length)) !== this.#cleanState ||
       String(version?.['version'] ?? '') !== (readOnly ? programs.readOnlyVersion : programs.version)
     if (isOutdated) programs.expiresAt = 0
-    const hasOtherSetting = [...changedSettings].some((name) => !settings.includes(name))
-    this.#isSpoiled = isOutdated || hasOtherSetting || Number(hidden?.['has_run']) === 1
-    this.needsCheck = this.#isSpoiled
+    const hasRunHidden = this.#needsTraces && (Number(traces?.['is_marked']) === 1 || Number(traces?.['count']) >= tracesMax)
+    this.#isSpoiled = isOutdated || hasRunHidden || [...changedSettings].some((name) => !settings.includes(name))
+    ;[this.assigner, this.#unconfirmed, this.#needsTraces, this.needsCheck] = [null, null, false, this.#isSpoiled]
     return !this.#isSpoiled
   }
 
@@ -217,7 +225,8 @@ export class SessionVariables {
 
   get #stateQueries(): string[] {
     const { list } = this.#programs
-    return list === null ? [] : [`select concat_ws(' ', ${settingExpressions.join()}) as settings`, variableValuesQuery(list)]
+    const values = [...settingExpressions, '@@session.session_track_system_variables']
+    return [`select concat_ws(' ', ${values.join()}) as settings`, ...(list === null ? [] : [variableValuesQuery(list)])]
   }
 }
 
