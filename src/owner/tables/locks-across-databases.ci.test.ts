@@ -2,10 +2,12 @@
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { newGid } from '../../databases/test-support/engines.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { accept, type Row, table } from '../../index.ts'
+import { RowCache } from './row-cache.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 const columns = '(id int primary key, room int, n int)'
@@ -14,8 +16,7 @@ const triggers = {
     create trigger keep before insert on booking for each row execute function keep();
     create function seat() returns trigger language plpgsql as $$ begin new.n := (select count(*) from other); return new; end $$;
     create trigger seat before insert on guest for each row execute function seat()`,
-  mariadb: `create trigger keep before insert on booking for each row set new.n = new.n;
-    create trigger seat before insert on guest for each row begin declare found int; select count(*) into found from other; set new.n = found; end`,
+  mariadb: `create trigger seat before insert on guest for each row begin declare found int; select count(*) into found from other; set new.n = found; end`,
 }
 
 describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
@@ -51,6 +52,7 @@ describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
       it.each<[string, Step, unknown, number?]>([
         ['booking', async ({ bookings }) => accept((await bookings.find({ room: 1 })).length), 1, 5],
         ['price', async ({ prices }) => accept((await prices.get(1))?.n ?? null), 5],
+        ...(engine === 'mariadb' ? [['booking', (async ({ bookings }) => accept(await bookings.nextId())) as Step, 2, 5] as never] : []),
         ['booking', ({ bookings }) => bookings.add(1, { n: 1 }), null, 6],
       ])('meets the prepared row of %s: %#', async (name, use, result, stored) => {
         const shop = await start()
@@ -93,6 +95,18 @@ describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
       }
       await shop.batch(...Array(20).fill(book))
       expect(signals.size).toBe(1)
+    })
+
+    it('adds to a hot list in two waves, although each command finds the rows of the earlier ones', async () => {
+      const shop = await start()
+      const book: Step = async ({ rooms, bookings }, { position }) => {
+        await rooms.get(1)
+        bookings.insert({ id: position, room: 1, n: (await bookings.find({ room: 1 })).length })
+      }
+      const sent = vi.spyOn(RowCache.prototype, 'load')
+      afterTest(() => sent.mockRestore())
+      await shop.batch(...Array(20).fill(book))
+      expect([sent.mock.calls.length, await shop.runExternal('select max(n) as n from booking')]).toEqual([2, [{ n: 19 }]])
     })
 
     it('does not wait for other tables, and outlasts a transaction that stays prepared', async () => {

@@ -3,7 +3,7 @@
  *
  * A two-phase commit ends its branches at different times. So a handler may get a lock from a transaction whose rows in
  * another database are still prepared, and not visible. The next statement there must wait for that branch. On MySQL,
- * every write and locking read does, but not the plain read of a trigger. PostgreSQL skips such a new row in any case.
+ * a write or a locking read of `tables` does, but not every statement of a trigger. PostgreSQL skips such a new row in any case.
  */
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { BoundTable } from './bound-table.ts'
@@ -18,9 +18,15 @@ export function preparedWaitOf(tables: readonly BoundTable[]): (() => Promise<un
   const waiting = tables.filter(({ spansDatabases, catalog }) => spansDatabases && catalog.awaitPrepared !== undefined)
   if (waiting.length === 0) return null
   const byDatabase = [...groupBy(waiting, ({ database }) => database)]
-  const usedBy = (own: readonly BoundTable[]) => (own.some(mayReadAnyTable) ? null : own.map(({ schema }) => schema))
+  const usedBy = (own: readonly BoundTable[]) => (own.some(mayUseAnyTable) ? null : own.map(({ schema }) => schema))
   return () => Promise.all(byDatabase.map(async ([database, own]) => own[0].catalog.awaitPrepared?.(database, usedBy(own))))
 }
 
-const mayReadAnyTable = ({ schema, isWritable, anyWriteFallback }: BoundTable): boolean =>
-  schema.readsOtherRows === true || schema.needsFallback === true || (isWritable && anyWriteFallback !== null)
+const mayUseAnyTable = ({ schema, isWritable, anyWriteFallback }: BoundTable): boolean =>
+  schema.readsOtherRows === true ||
+  schema.needsFallback === true ||
+  (isWritable && (anyWriteFallback !== null || schema.needsOrder === true))
+
+/** Call this before a reservation that follows a lock. Without a sequence, new ids must be above the prepared rows. */
+export const awaitPreparedIds = async ({ spansDatabases, schema, catalog, database }: BoundTable): Promise<unknown> =>
+  spansDatabases && schema.sequences === null && catalog.awaitPrepared?.(database, null)

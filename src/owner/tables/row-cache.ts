@@ -13,6 +13,7 @@ import { CachedTable } from './cached-table.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { PredictedRow } from './declared-table-registry.ts'
 import { HotRows } from './hot-rows.ts'
+import { awaitPreparedIds } from './locks-across-databases.ts'
 import { hasUnknown, type Lookup, type LookupResult, mayMove, reservationOf, statementOf, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
@@ -61,9 +62,7 @@ export class RowCache {
   request(lookup: Lookup): boolean {
     const cache = this.#cacheFor(lookup)
     const found = cache.peek(lookup)
-    // Two databases get their statements at the same time, so a later write could overtake the insert that takes the lock.
-    const lacksLock = found !== undefined && lookup.table.spansDatabases && cache.lockWaveOf(lookup, found) > this.waves
-    if (found !== undefined && !lacksLock && cache.isFresh(lookup, found)) return true
+    if (found !== undefined && cache.isFresh(lookup, found)) return true
     cache.requested.push(lookup)
     return false
   }
@@ -142,16 +141,26 @@ export class RowCache {
 
   /**
    * Applies the writes of an accepted command to the row cache, and adds them to the writes that will be sent to the
-   * database. `index` is the place of the command in its segment. If `keepsOrder` is true, no write overtakes an earlier one.
+   * database. `index` is the place of the command in its segment. If `keepsOrder` is true, a write that `mustFollowLocks` overtakes no earlier one.
    */
   commit(writes: readonly Write[], index: number, keepsOrder: boolean): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
     const lastWithEffects = writes.findLastIndex(({ shape }) => shape.keepsPlace)
     for (let nth = 0; nth < writes.length; nth++) {
       const write = writes[nth] as Write
-      if (keepsOrder || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
+      if ((keepsOrder && this.mustFollowLocks(write)) || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
       this.#commitWrite(write, index)
     }
+  }
+
+  /** Returns true if the write's effect depends on what other transactions have committed when it is sent. */
+  mustFollowLocks({ shape: { table, method, keepsPlace }, values, id }: Write): boolean {
+    if (keepsPlace) return true
+    if (method !== 'insert') return id === null || !this.#cacheOf(table).isLocked(id)
+    const { columns, autoIncrement } = table.schema
+    return [...columns.values()].some(
+      ({ name, sequences }) => values[name] === undefined && (sequences.length > 0 || name === autoIncrement),
+    )
   }
 
   #commitWrite(write: Write, index: number): void {
@@ -238,7 +247,10 @@ export class RowCache {
     // The database runs the reservation after its own locking reads of this wave.
     const reservedAt = this.waves + (table.spansDatabases ? 0 : 0.5)
     const calls = cache.callsToReserve(lookups)
-    const ids = await table.catalog.nextIds(table.database, table.schema, table.key[0] as string, calls.length)
+    const [, ids] = await Promise.all([
+      this.waves > 1 && awaitPreparedIds(table),
+      table.catalog.nextIds(table.database, table.schema, table.key[0] as string, calls.length),
+    ])
     return () => cache.addIds(calls, ids.map(idValue), reservedAt)
   }
 }

@@ -109,6 +109,11 @@ export class TableSegment {
       // A handler that hit a time or work limit while it shared that limit with other commands' handlers is not blamed. It is rerun alone.
       let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
       for (let reruns = 0; ; reruns++) {
+        if (isValid && run.fallback === null && run.needsWave) {
+          host.costs.recordFallback(command, dependentRead)
+          await this.#sendWave()
+          host.costs.charge([run], false)
+        }
         if (isValid && run.fallback === null && host.settle(command, run)) {
           if (this.#checkPoints.add(run.writes)) this.cache.addBarrier(host.checkDeferred)
           this.cache.commit(run.writes, index, run.hasUnsentLock)
@@ -195,10 +200,8 @@ export class TableSegment {
         // Do not start the handlers' timeouts during their first round trip to the database. That round trip also sends the
         // writes of earlier commands, whose time must not count against these handlers.
         if (!isWave || this.cache.waves > firstWave) stopTimers ??= this.#startTimers(runs)
-        if (isWave) {
-          if (this.#checkPoints.addRead()) this.cache.addBarrier(host.checkDeferred)
-          await host.roundTrip(() => this.cache.load())
-        } else {
+        if (isWave) await this.#sendWave()
+        else {
           await new Promise<void>((resolve) => (this.#resolveWait = resolve))
           await handlersIdle()
         }
@@ -210,6 +213,11 @@ export class TableSegment {
       for (const run of active) run.fail(null)
       this.cache.clearRequested()
     }
+  }
+
+  #sendWave(): Promise<void> {
+    if (this.#checkPoints.addRead()) this.cache.addBarrier(this.#host.checkDeferred)
+    return this.#host.roundTrip(() => this.cache.load())
   }
 
   /** Starts the handler, or resolves its pending reads. Returns false if the handler has ended or must wait. */

@@ -95,6 +95,11 @@ export class SpeculativeRun extends TableAccess {
     return this.#lockWave > this.#cache.waves || this.#readsBeforeOwnRow !== Number.POSITIVE_INFINITY
   }
 
+  /** True if the buffered writes of earlier commands must be sent before this run's writes are buffered. */
+  get needsWave(): boolean {
+    return this.#lockWave > this.#cache.waves && this.writes.some((write) => this.#needsLocksElsewhere(write))
+  }
+
   get isCurrent(): boolean {
     for (const { lookup, found } of this.#reads) if (found !== undefined && this.#cache.peek(lookup) !== found) return false
     return true
@@ -169,11 +174,14 @@ export class SpeculativeRun extends TableAccess {
   }
 
   protected accept(write: Write): void {
-    const { table } = write.shape
-    // The order of the buffered writes holds only within one database.
-    const mayOvertakeLock = table.spansDatabases && this.hasUnsentLock
-    if (mayOvertakeLock || this.#mayChangeRowOfTrigger(write) || this.#mayReadSequence(write)) this.#fallBack('own-write', table)
+    const needsOwnLock = this.#readsBeforeOwnRow !== Number.POSITIVE_INFINITY && this.#needsLocksElsewhere(write)
+    if (needsOwnLock || this.#mayChangeRowOfTrigger(write) || this.#mayReadSequence(write)) this.#fallBack('own-write', write.shape.table)
     else this.writes.push(write)
+  }
+
+  /** The order of the buffered writes holds only within one database. */
+  #needsLocksElsewhere(write: Write): boolean {
+    return write.shape.table.spansDatabases && this.#cache.mustFollowLocks(write)
   }
 
   /** Returns true if a trigger's row may have taken an id from `nextId`, and neither `MissingRows` nor the database would notice. */

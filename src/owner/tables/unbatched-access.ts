@@ -12,7 +12,7 @@ import type { BoundTable } from './bound-table.ts'
 import type { Binding } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
-import { preparedWaitOf } from './locks-across-databases.ts'
+import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
 import { ReservedIds } from './reserved-ids.ts'
 import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write } from './row-writes.ts'
@@ -113,7 +113,8 @@ class DirectAccess extends TableAccess {
   }
 
   nextId(table: BoundTable): Promise<unknown> {
-    return this.#read({ kind: 'id', table, where: {} }, () => this.ids.next(table))
+    const reserve = async () => (await Promise.all([this.#followsLock(table) && awaitPreparedIds(table), this.ids.next(table)]))[1]
+    return this.#read({ kind: 'id', table, where: {} }, reserve)
   }
 
   protected accept(write: Write | BlindWrite): void {

@@ -4,7 +4,7 @@
  * only if the database cannot observe the difference: the same rows must result, and a write that the database would
  * refuse in its original position must still be refused.
  */
-import type { Database, Row, SqlValue } from '../../databases/contract.ts'
+import type { Database, Row } from '../../databases/contract.ts'
 import { type ColumnSchema, type Predicted, unknown } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
@@ -21,18 +21,22 @@ interface LastWrite {
   readonly before: PredictedRow | null
 }
 
-/** Returns true if merged writes may leave the row as it was, so that ON UPDATE would miss their changes. */
-function mayHideChange({ shape: { table, method, set }, values }: Write, before: PredictedRow | null): boolean {
-  if (table.schema.marksChanges !== true || method === 'add') return false
-  const isChanged = ({ name, store }: ColumnSchema): boolean => {
-    const old = before?.[name]
-    const stored = old === undefined || old === unknown ? unknown : store(old)
-    return (
-      stored !== unknown &&
-      spellingOf([name], { [name]: stored }) !== spellingOf([name], { [name]: store(values[name] ?? null) as SqlValue })
-    )
+/** Returns true if `merged` may leave the row as it was, or insert it, so that ON UPDATE would miss a change. */
+function mayHideChange(merged: Write, earlier: Write, before: PredictedRow | null): boolean {
+  const { table, method, set, added } = merged.shape
+  if (table.schema.marksChanges !== true) return false
+  if (method === 'upsert' && before === null) return true
+  /** Returns null if the row's value is not known. */
+  const differs = ({ name, store }: ColumnSchema, row: PredictedRow | null): boolean | null => {
+    const textOf = (value: Predicted | undefined): string | null => {
+      const stored = value === undefined || value === unknown ? unknown : store(value)
+      return stored === unknown ? null : spellingOf([name], { [name]: stored })
+    }
+    const old = textOf(row?.[name])
+    return old === null ? null : old !== textOf(merged.values[name])
   }
-  return before === null || (set.length > 0 && !set.some(isChanged))
+  const changesRow = added.some(({ name }) => Number(merged.values[name]) !== 0) || set.some((column) => differs(column, before) === true)
+  return !changesRow && set.some((column) => differs(column, earlier.values) !== false)
 }
 
 export class WriteLog {
@@ -60,7 +64,7 @@ export class WriteLog {
       const last = indexes.get(id)
       const earlier = last && this.#writes[last.index]
       const both = earlier === undefined ? null : mergeWrites(earlier, write)
-      if (last !== undefined && both !== null && !mayHideChange(both, last.before)) {
+      if (last !== undefined && both !== null && !mayHideChange(both, earlier as Write, last.before)) {
         this.#writes[last.index] = both
         return
       }

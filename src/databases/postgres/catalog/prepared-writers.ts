@@ -13,12 +13,12 @@ function writersOf(tables: readonly TableSchema[]): string {
       and (held.relation in (${oids}) or held.relation in (select confrelid from pg_constraint where conrelid in (${oids}))))`
 }
 
-/** See `TableCatalog.awaitPrepared`. A trigger's write to another table would skip a new row too. */
+/** See `TableCatalog.awaitPrepared`. */
 export function awaitPreparedSql(tables: readonly TableSchema[] | null): string {
   return `${start} := array(select transaction from pg_prepared_xacts where database = current_database());
   deadline timestamptz := clock_timestamp() + nullif(current_setting('lock_timeout')::interval, '0');
 begin
-  ${tables === null || tables.some(({ needsOrder }) => needsOrder) ? '' : `if cardinality(awaited) > 0 then awaited := ${writersOf(tables)}; end if;`}
+  ${tables === null ? '' : `if cardinality(awaited) > 0 then awaited := ${writersOf(tables)}; end if;`}
   while cardinality(awaited) > 0 loop
     if clock_timestamp() > deadline then
       raise lock_not_available using message = format('the prepared transaction %s has not ended', awaited[1]);
