@@ -117,7 +117,7 @@ it.skipIf(noMariadb !== null)(
   async () => {
     const { handle, runExternal } = await openDatabase(
       'mariadb',
-      `create table doc (id int primary key, n int, at datetime(6) on update now(6)); insert into doc (id, n) values (1, 0), (2, 0), (3, 0)`,
+      `create table doc (id int primary key, n int, nothing int, at datetime(6) on update now(6)); insert into doc (id, n) values (1, 0), (2, 0), (3, 0), (5, 0)`,
     )
     const shop = await startSteps({ doc: table<Row>(handle, 'doc').key('id') })
     const write =
@@ -126,10 +126,11 @@ it.skipIf(noMariadb !== null)(
         await doc.get(1)
         for (const id of [1, 2]) doc.update(id, { n })
         doc.update(3, { n: 0 })
+        doc.upsert({ id: 5, n, nothing: 1 }, { add: ['nothing'] })
         doc.upsert({ id: 4, n: 1 }, { add: ['n'] })
       }
     await shop.batch(write(0), write(1), write(2), write(0))
-    expect(await runExternal('select id from doc where at is not null order by id')).toEqual([{ id: 1 }, { id: 2 }, { id: 4 }])
+    expect(await runExternal('select id from doc where at is not null order by id')).toEqual([1, 2, 4, 5].map((id) => ({ id })))
   },
 )
 

@@ -128,6 +128,37 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect(results.at(-1)).toBe(1)
     })
 
+    it.each([{}, ...(engine === 'mariadb' ? [{ id: null }, { id: 0 }] : [])])(
+      'numbers a row after the lock of a new row: %o',
+      async (id) => {
+        const { handle, runExternal } = await openDatabase(
+          engine,
+          'create table room (id int primary key); create table log (id serial, who int)',
+        )
+        const shop = await startSteps({ room: table<{ id: number }>(handle, 'room').key('id'), log: table(handle, 'log') })
+        await shop.batch(({ room, log }) => log.insert({ ...id, who: 0 }) ?? room.insert({ id: 9 }))
+        await runExternal('begin')
+        let rivalInsert: Promise<unknown> | undefined
+        const ran = vi.fn()
+        const results = shop.batch(
+          async ({ room, log }) => {
+            await room.get(1)
+            rivalInsert ??= runExternal('insert into room values (1)')
+            await rivalInsert
+            log.insert({ ...id, who: 1 })
+            room.insert({ id: 1 })
+          },
+          async ({ room, log }) => ran(await room.get(1)) ?? log.insert({ ...id, who: 3 }),
+        )
+        await vi.waitFor(() => expect(ran).toHaveBeenCalledWith({ id: 1 }), { timeout: 20_000, interval: 2 })
+        await new Promise((resolve) => setTimeout(resolve, 200))
+        for (const statement of ['insert into log (who) values (2)', 'delete from room where id = 1', 'commit'])
+          await runExternal(statement)
+        await results
+        expect((await runExternal('select who from log order by id')).at(-1)).toEqual({ who: 3 })
+      },
+    )
+
     it.each([true, false])('writes after the lock of a row that is not stored yet (its own: %s)', async (isOwn) => {
       const shop = await start(engine)
       const create: Step = async ({ plain }) => void ((await plain.get('room')) ?? plain.insert({ id: 'room' }))

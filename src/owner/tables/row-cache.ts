@@ -158,9 +158,9 @@ export class RowCache {
     if (keepsPlace) return true
     if (method !== 'insert') return id === null || !this.#cacheOf(table).isLocked(id)
     const { columns, autoIncrement } = table.schema
-    return [...columns.values()].some(
-      ({ name, sequences }) => values[name] === undefined && (sequences.length > 0 || name === autoIncrement),
-    )
+    // AUTO_INCREMENT also numbers a row whose id is null or 0.
+    if (autoIncrement !== undefined && Number(values[autoIncrement] ?? 0) === 0) return true
+    return [...columns.values()].some(({ name, sequences }) => values[name] === undefined && sequences.length > 0)
   }
 
   #commitWrite(write: Write, index: number): void {

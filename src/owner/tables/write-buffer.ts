@@ -21,11 +21,22 @@ interface LastWrite {
   readonly before: PredictedRow | null
 }
 
+/** Returns the values that the row is known to have after the write, if the table needs that knowledge. */
+function knownAfter({ shape: { table, method, set, added }, values }: Write, before: PredictedRow | null): PredictedRow | null {
+  if (table.schema.marksChanges !== true) return null
+  const row: Record<string, Predicted> = { ...before }
+  for (const { name } of set) row[name] = values[name] as Predicted
+  for (const { name } of added) row[name] = unknown
+  // Only a row that is known to exist has its key among the values.
+  if (method === 'upsert') for (const name of table.key) row[name] = values[name] as Predicted
+  return row
+}
+
 /** Returns true if `merged` may leave the row as it was, or insert it, so that ON UPDATE would miss a change. */
 function mayHideChange(merged: Write, earlier: Write, before: PredictedRow | null): boolean {
   const { table, method, set, added } = merged.shape
   if (table.schema.marksChanges !== true) return false
-  if (method === 'upsert' && before === null) return true
+  if (method === 'upsert' && before?.[table.key[0] as string] === undefined) return true
   /** Returns null if the row's value is not known. */
   const differs = ({ name, store }: ColumnSchema, row: PredictedRow | null): boolean | null => {
     const textOf = (value: Predicted | undefined): string | null => {
@@ -35,7 +46,9 @@ function mayHideChange(merged: Write, earlier: Write, before: PredictedRow | nul
     const old = textOf(row?.[name])
     return old === null ? null : old !== textOf(merged.values[name])
   }
-  const changesRow = added.some(({ name }) => Number(merged.values[name]) !== 0) || set.some((column) => differs(column, before) === true)
+  // An addition leaves NULL as it is.
+  const isChangedByAmount = ({ name, store }: ColumnSchema): boolean => store(null) === unknown && Number(merged.values[name]) !== 0
+  const changesRow = added.some(isChangedByAmount) || set.some((column) => differs(column, before) === true)
   return !changesRow && set.some((column) => differs(column, earlier.values) !== false)
 }
 
@@ -68,7 +81,10 @@ export class WriteLog {
         this.#writes[last.index] = both
         return
       }
-      indexes.set(id, { index: this.#writes.length, before: before ?? (earlier?.shape === shape ? earlier.values : null) })
+      indexes.set(id, {
+        index: this.#writes.length,
+        before: before ?? (earlier === undefined ? null : knownAfter(earlier, last?.before ?? null)),
+      })
     }
     this.#writes.push(write)
   }
