@@ -1,4 +1,5 @@
 /** Tests that a batch gives the same result as single commands, if a default, a domain, a policy or a trigger acts on a write. */
+import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
@@ -112,25 +113,48 @@ it.skipIf(noMariadb !== null)(
 )
 
 it.skipIf(noMariadb !== null)(
-  `fires ON UPDATE although the writes of a batch cancel out${skipSuffix(noMariadb)}`,
+  `fires ON UPDATE in a batch whenever it does alone${skipSuffix(noMariadb)}`,
   { timeout: 60_000 },
   async () => {
-    const { handle, runExternal } = await openDatabase(
-      'mariadb',
-      `create table doc (id int primary key, n int, nothing int, at datetime(6) on update now(6)); insert into doc (id, n) values (1, 0), (2, 0), (3, 0), (5, 0)`,
-    )
+    const columns = 'id int primary key, a int default 0, b int, n int not null default 0, at datetime(6) on update now(6)'
+    const { handle, runExternal } = await openDatabase('mariadb', `create table doc (${columns})`)
     const shop = await startSteps({ doc: table<Row>(handle, 'doc').key('id') })
-    const write =
-      (n: number): Step =>
-      async ({ doc }) => {
-        await doc.get(1)
-        for (const id of [1, 2]) doc.update(id, { n })
-        doc.update(3, { n: 0 })
-        doc.upsert({ id: 5, n, nothing: 1 }, { add: ['nothing'] })
-        doc.upsert({ id: 4, n: 1 }, { add: ['n'] })
-      }
-    await shop.batch(write(0), write(1), write(2), write(0))
-    expect(await runExternal('select id from doc where at is not null order by id')).toEqual([1, 2, 4, 5].map((id) => ({ id })))
+    const calls: ((id: number) => Step)[] = [
+      (id) =>
+        async ({ doc }) =>
+          void (await doc.get(id)),
+      ...[0, 1].flatMap((a): ((id: number) => Step)[] => [
+        (id) =>
+          ({ doc }) =>
+            doc.update(id, { a }),
+        (id) =>
+          ({ doc }) =>
+            doc.update(id, { b: a }),
+        (id) =>
+          ({ doc }) =>
+            doc.upsert({ id, a }),
+        (id) =>
+          ({ doc }) =>
+            doc.upsert({ id, a, b: 1 }, { add: ['b'] }),
+        (id) =>
+          ({ doc }) =>
+            doc.upsert({ id, n: a }, { add: ['n'] }),
+      ]),
+    ]
+    // Few kinds of calls in each history make merges likely.
+    const kinds = fc.array(fc.constantFrom(...calls), { minLength: 2, maxLength: 3 })
+    const histories = fc.sample(
+      kinds.chain((some) => fc.array(fc.constantFrom(...some), { minLength: 2, maxLength: 5 })),
+      { numRuns: 200, seed: 1 },
+    )
+    const stepsFrom = (first: number): Step[] => histories.flatMap((history, index) => history.map((call) => call(first + index)))
+    const stored = [0, 1_000].flatMap((first) => histories.flatMap((_, index) => (index % 2 === 0 ? [`(${first + index})`] : [])))
+    await runExternal(`insert into doc (id) values ${stored}`)
+    await shop.batch(...stepsFrom(0))
+    await shop.alone(...stepsFrom(1_000))
+    const rowsFrom = (first: number) =>
+      runExternal(`select id % 1000 as id, a, b, n, at is null as is_new from doc where id div 1000 * 1000 = ${first} order by id`)
+    expect(await rowsFrom(0)).toEqual(await rowsFrom(1_000))
   },
 )
 

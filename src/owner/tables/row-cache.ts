@@ -154,9 +154,9 @@ export class RowCache {
   }
 
   /** Returns true if the write's effect depends on what other transactions have committed when it is sent. */
-  mustFollowLocks({ shape: { table, method, keepsPlace }, values, id }: Write): boolean {
-    if (keepsPlace) return true
-    if (method !== 'insert') return id === null || !this.#cacheOf(table).isLocked(id)
+  mustFollowLocks({ shape: { table, method, keepsPlace, createsRows }, values, id }: Write): boolean {
+    if (keepsPlace || (method !== 'insert' && (id === null || !this.#cacheOf(table).isLocked(id)))) return true
+    if (!createsRows) return false
     const { columns, autoIncrement } = table.schema
     // AUTO_INCREMENT also numbers a row whose id is null or 0.
     if (autoIncrement !== undefined && Number(values[autoIncrement] ?? 0) === 0) return true

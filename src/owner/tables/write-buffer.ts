@@ -5,10 +5,11 @@
  * refuse in its original position must still be refused.
  */
 import type { Database, Row } from '../../databases/contract.ts'
-import { type ColumnSchema, type Predicted, unknown } from '../../databases/table-contract.ts'
+import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
-import { idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import { historyOf, mayHideChange, type RowHistory } from './change-marks.ts'
+import { idOf, type PredictedRow } from './declared-table-registry.ts'
 import { HiddenChildOrder } from './hidden-children.ts'
 import { isCertain, lockRows, mergeWrites, type WriteShape, sendWrites, type Write } from './row-writes.ts'
 
@@ -17,39 +18,7 @@ const isBarrier = ({ keepsPlace, table }: Write['shape']): boolean => keepsPlace
 
 interface LastWrite {
   readonly index: number
-  /** The columns that are known to have had these values before the write. */
-  readonly before: PredictedRow | null
-}
-
-/** Returns the values that the row is known to have after the write, if the table needs that knowledge. */
-function knownAfter({ shape: { table, method, set, added }, values }: Write, before: PredictedRow | null): PredictedRow | null {
-  if (table.schema.marksChanges !== true) return null
-  const row: Record<string, Predicted> = { ...before }
-  for (const { name } of set) row[name] = values[name] as Predicted
-  for (const { name } of added) row[name] = unknown
-  // Only a row that is known to exist has its key among the values.
-  if (method === 'upsert') for (const name of table.key) row[name] = values[name] as Predicted
-  return row
-}
-
-/** Returns true if `merged` may leave the row as it was, or insert it, so that ON UPDATE would miss a change. */
-function mayHideChange(merged: Write, earlier: Write, before: PredictedRow | null): boolean {
-  const { table, method, set, added } = merged.shape
-  if (table.schema.marksChanges !== true) return false
-  if (method === 'upsert' && before?.[table.key[0] as string] === undefined) return true
-  /** Returns null if the row's value is not known. */
-  const differs = ({ name, store }: ColumnSchema, row: PredictedRow | null): boolean | null => {
-    const textOf = (value: Predicted | undefined): string | null => {
-      const stored = value === undefined || value === unknown ? unknown : store(value)
-      return stored === unknown ? null : spellingOf([name], { [name]: stored })
-    }
-    const old = textOf(row?.[name])
-    return old === null ? null : old !== textOf(merged.values[name])
-  }
-  // An addition leaves NULL as it is.
-  const isChangedByAmount = ({ name, store }: ColumnSchema): boolean => store(null) === unknown && Number(merged.values[name]) !== 0
-  const changesRow = added.some(isChangedByAmount) || set.some((column) => differs(column, before) === true)
-  return !changesRow && set.some((column) => differs(column, earlier.values) !== false)
+  readonly history: RowHistory
 }
 
 export class WriteLog {
@@ -77,14 +46,11 @@ export class WriteLog {
       const last = indexes.get(id)
       const earlier = last && this.#writes[last.index]
       const both = earlier === undefined ? null : mergeWrites(earlier, write)
-      if (last !== undefined && both !== null && !mayHideChange(both, earlier as Write, last.before)) {
+      if (last !== undefined && both !== null && !mayHideChange(both, earlier as Write, last.history)) {
         this.#writes[last.index] = both
         return
       }
-      indexes.set(id, {
-        index: this.#writes.length,
-        before: before ?? (earlier === undefined ? null : knownAfter(earlier, last?.before ?? null)),
-      })
+      indexes.set(id, { index: this.#writes.length, history: historyOf(write, before ?? null, earlier, last?.history) })
     }
     this.#writes.push(write)
   }
