@@ -83,7 +83,8 @@ export interface ConnectionState {
   trustedUntil: number
   /** True if the optimizer trace is on. Null while that is unknown. */
   isTraced: boolean | null
-  /** The settings whose change the server has reported, although no SET of Headrace has named them. */
+  /** The values that the session's settings should have, and the settings for which the server has reported another value. */
+  readonly expectedSettings: Map<string, string>
   readonly changedSettings: Set<string>
 }
 
@@ -267,7 +268,7 @@ export class Connection {
         (results) => {
           if (interruption !== null) return
           end()
-          for (const name of reportedSettings(results)) if (!isOwnSetting(name, text)) this.state.changedSettings.add(name)
+          this.#recordSettings(results, text)
           resolve(results)
         },
         (error: unknown) => {
@@ -277,6 +278,15 @@ export class Connection {
         },
       )
     })
+  }
+
+  /** The server also reports a setting that it has restored itself, as after NOWAIT or the hint SET_VAR. */
+  #recordSettings(results: readonly Result[], text: string): void {
+    const { expectedSettings, changedSettings } = this.state
+    for (const [name, value] of reportedSettings(results)) {
+      if (isOwnSetting(name, text)) expectedSettings.set(name, value)
+      else if (expectedSettings.get(name) !== value) changedSettings.add(name)
+    }
   }
 
   /** Returns the connection to its pool if it is in a clean state, and closes it otherwise. */
@@ -296,7 +306,7 @@ export class Connection {
 
 /** An app cannot send SET. The servers also report the ids of statements and commits as settings. */
 function isOwnSetting(name: string, text: string): boolean {
-  const named = /^(?:tx|transaction)_(?:isolation|read_only)$/.test(name) ? 'transaction isolation' : name
+  const named = /^(?:tx|transaction)_(?:isolation|read_only)$/.test(name) ? 'session transaction isolation' : `session ${name} =`
   return /^(?:statement_id|last_gtid|optimizer_trace.*)$/.test(name) || (text.startsWith('set ') && text.includes(named))
 }
 

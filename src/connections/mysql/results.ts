@@ -199,9 +199,13 @@ function stringTypeOfField({ columnType }: FieldPacket): StringType | undefined 
 
 export const rowsOf = (result: Result | undefined): Row[] => (Array.isArray(result) ? result : [])
 
-/** Returns the settings whose change the server has reported. See its variable `session_track_system_variables`. */
-export const reportedSettings = (results: readonly Result[]): string[] =>
-  results.flatMap((result) => Object.keys((result as { stateChanges?: { systemVariables: object } }).stateChanges?.systemVariables ?? {}))
+/** Returns the names and values of the settings that were assigned. See the server's variable `session_track_system_variables`. */
+export const reportedSettings = (results: readonly Result[]): [string, string][] =>
+  results.flatMap((result) => Object.entries((result as TrackedResult).stateChanges?.systemVariables ?? {}))
+
+interface TrackedResult {
+  readonly stateChanges?: { readonly systemVariables: Record<string, string> }
+}
 
 export const changedRows = (result: Result | undefined): number => (result === undefined || Array.isArray(result) ? 0 : result.affectedRows)
 

@@ -299,6 +299,7 @@ export class MysqlSessions implements ConnectionHost {
       sessionLockName: null,
       trustedUntil: 0,
       isTraced: false,
+      expectedSettings: new Map(),
       changedSettings: new Set(),
     }
     states.set(connection, state)

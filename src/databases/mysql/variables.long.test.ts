@@ -315,6 +315,19 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     expect(sessions.size).toBe(1)
   })
 
+  it('shares a session after a setting that lasts for one statement', async () => {
+    const { mayShare } = await openShop()
+    const hinted = 'select /*+ set_var(sort_buffer_size = 65536) set_var(optimizer_switch = "mrr=off") */ 1 from plain'
+    expect(await mayShare('select * from plain for update nowait', hinted, 'select * from ranked', 'select 1')).toBe(true)
+  })
+
+  it('notices a new trigger whose variable is NULL again', async () => {
+    const { mayShare } = await openShop()
+    await mayShare('select 1', 'select 1')
+    await admin.query('create trigger late before insert on plain for each row do @late := nullif(new.id, 2)')
+    expect(await mayShare('insert into plain values (1)', 'insert into plain values (2)')).toBe(false)
+  })
+
   it('resets the variables of the raw client', async () => {
     const { participant, transact } = await openShop()
     const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })

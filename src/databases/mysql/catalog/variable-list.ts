@@ -25,9 +25,8 @@ export async function findVariableList(query: QueryFunction, isMariadb: boolean)
 export const readVariableList = async (query: QueryFunction, list: string): Promise<string[]> =>
   (await query(`select variable_name as name ${list} and ${isNotOwn}`)).map(({ name }) => String(name))
 
-/** Selects the variables that are not NULL. */
 export const variableValuesQuery = (list: string): string =>
-  `select variable_name, hex(variable_value) ${list} and ${isNotOwn} and variable_value is not null order by 1`
+  `select variable_name, hex(variable_value) as value ${list} and ${isNotOwn} order by 1`
 
 /** MySQL cuts a longer name, or overruns a buffer and may crash when the list is read. */
 export const fitsMysqlList = (variable: string): boolean => Buffer.byteLength(variable.replace(/^@`?|`$/g, '')) <= 64

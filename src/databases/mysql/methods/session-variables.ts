@@ -42,7 +42,9 @@ export interface Effects {
   readonly mayRunHidden: boolean
 }
 
-const textOf = (results: readonly Result[]): string => JSON.stringify(results.map(rowsOf))
+/** A reset leaves the variables in the list, as NULL. */
+const stateTextOf = (results: readonly Result[]): string =>
+  JSON.stringify(results.map((result) => rowsOf(result).filter((row) => row['value'] !== null)))
 
 export class SessionVariables {
   /** The scope that may have assigned a variable since the last reset. */
@@ -57,6 +59,8 @@ export class SessionVariables {
   #programs: Programs
   /** The results of `#stateQueries` in the new session. */
   #cleanState = ''
+  /** The number of listed variables at the last check. Null if a known program may have added some since. */
+  #listLength: number | null = null
   readonly #multiStatements: boolean
   /** Maps a variable or a setting to the expression for its original. */
   readonly #originals = new Map<string, string>()
@@ -75,7 +79,11 @@ export class SessionVariables {
     const names = list === null ? variables : (await readVariableList(query, list)).map(variableNamed)
     await this.#saveOriginals([...settingExpressions, ...names, ...this.#savedAtStart], connection, options)
     const watch = `set session_track_system_variables = '*'${this.#canTrace ? `, ${startTraces}` : ''}`
-    this.#cleanState = textOf((await runAll(connection, [watch, ...this.#stateQueries], this.#multiStatements, options)).slice(1))
+    const statements = [watch, 'show session variables', ...this.#stateQueries]
+    const [, all, ...state] = await runAll(connection, statements, this.#multiStatements, options)
+    this.#cleanState = stateTextOf(state)
+    this.#listLength = rowsOf(state[1]).length
+    for (const row of rowsOf(all)) connection.state.expectedSettings.set(String(row['Variable_name']), String(row['Value']))
     connection.state.changedSettings.clear()
   }
 
@@ -108,7 +116,7 @@ export class SessionVariables {
   /** Like `enter`, but sends nothing. Returns true if the call must be traced. */
   record({ mayAssign, mayRunHidden }: Effects, scope: object): boolean {
     this.needsCheck = true
-    if (mayAssign) [this.assigner, this.#unconfirmed] = [scope, null]
+    if (mayAssign) [this.assigner, this.#unconfirmed, this.#listLength] = [scope, null, null]
     else if (this.assigner === null) this.#unconfirmed = (this.#unconfirmed ?? scope) === scope ? scope : this
     this.#isSpoiled ||= mayRunHidden && !this.#canTrace
     this.#needsTraces ||= mayRunHidden
@@ -164,7 +172,7 @@ export class SessionVariables {
     const { list, variables } = this.#programs
     if (this.assigner === null || (list === null && variables.length === 0)) return ''
     const text = list === null ? `select ${variables.map((name) => `hex(${name})`).join()}` : variableValuesQuery(list)
-    return textOf(await connection.run(text, { ...options, shape: 'the values of user variables' }))
+    return stateTextOf(await connection.run(text, { ...options, shape: 'the values of user variables' }))
   }
 
   needsReset(scope: object): boolean {
@@ -209,9 +217,12 @@ export class SessionVariables {
     const end = `set ${this.#canTrace ? startTraces : 'sql_auto_is_null = @@session.sql_auto_is_null'}`
     const results = (await run([...reset, ...state, ...unlisted, end, ...then])).slice(reset.length)
     const [traces, version] = unlisted.map((_, index) => rowsOf(results[state.length + index])[0])
+    const listLength = programs.list === null ? 0 : rowsOf(results[1]).length
     const isOutdated =
-      textOf(results.slice(0, state.length)) !== this.#cleanState ||
+      stateTextOf(results.slice(0, state.length)) !== this.#cleanState ||
+      (this.#listLength ?? listLength) !== listLength ||
       String(version?.['version'] ?? '') !== (readOnly ? programs.readOnlyVersion : programs.version)
+    this.#listLength = listLength
     if (isOutdated) programs.expiresAt = 0
     const hasRunHidden = this.#needsTraces && (Number(traces?.['is_marked']) === 1 || Number(traces?.['count']) >= tracesMax)
     this.#isSpoiled = isOutdated || hasRunHidden || [...changedSettings].some((name) => !settings.includes(name))
