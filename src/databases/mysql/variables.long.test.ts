@@ -321,6 +321,11 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     expect(await mayShare('select * from plain for update nowait', hinted, 'select * from ranked', 'select 1')).toBe(true)
   })
 
+  it('shares a session after a write has read an unset variable', async () => {
+    const { mayShare } = await openShop()
+    expect(await mayShare('insert into plain values (coalesce(@unset, 1))', 'select 1')).toBe(true)
+  })
+
   it('notices a new trigger whose variable is NULL again', async () => {
     const { mayShare } = await openShop()
     await mayShare('select 1', 'select 1')

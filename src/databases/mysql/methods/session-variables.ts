@@ -129,6 +129,8 @@ export class SessionVariables {
     const tooLong = list === null || isMariadb || !words.includes('@') ? undefined : variablesIn(words).find((name) => !fitsMysqlList(name))
     if (tooLong !== undefined)
       throw new HeadraceError('statement-refused', `The name of the variable ${tooLong} has more than 64 bytes. Shorten it for MySQL.`)
+    // For its binary log, MySQL creates a variable that a write only reads.
+    if (words.includes('@')) this.#listLength = null
     const names = assignedBy(words)
     const unsaved = list === null ? names.filter((name) => !this.#originals.has(name)) : []
     if (!readsLastResult.test(words)) await this.#saveOriginals(unsaved, connection, options)
