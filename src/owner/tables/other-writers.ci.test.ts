@@ -148,14 +148,19 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
             log.insert({ ...id, who: 1 })
             room.insert({ id: 1 })
           },
-          async ({ room, log }) => ran(await room.get(1)) ?? log.insert({ ...id, who: 3 }),
+          async ({ room, log }) => {
+            const found = await room.get(1)
+            ran(found)
+            if (found !== null) log.insert({ ...id, who: 3 })
+          },
         )
         await vi.waitFor(() => expect(ran).toHaveBeenCalledWith({ id: 1 }), { timeout: 20_000, interval: 2 })
         await new Promise((resolve) => setTimeout(resolve, 200))
         for (const statement of ['insert into log (who) values (2)', 'delete from room where id = 1', 'commit'])
           await runExternal(statement)
         await results
-        expect((await runExternal('select who from log order by id')).at(-1)).toEqual({ who: 3 })
+        // After a lock timeout, the second command may run first, and find no room.
+        expect((await runExternal('select who from log where who > 1 order by id'))[0]).toEqual({ who: 2 })
       },
     )
 

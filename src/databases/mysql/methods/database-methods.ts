@@ -94,11 +94,15 @@ export class DatabaseMethods {
     if (call.method === 'sql') return executionWith(options).sql(call, scope)
     this.#options.onUse?.(quotedTable(call.table))
     const effects = variables.effectsOf(call)
-    // Such a read runs no program. It fails if the table has been replaced by a view.
-    const isRead = call.method === 'selectIn' || call.method === 'selectKeys'
-    const isPlainRead = isRead && !effects.mayAssign && this.#options.catalog.isBaseTable(call.table)
+    const isPlainRead = (call.method === 'selectIn' || call.method === 'selectKeys') && !effects.mayAssign
     try {
-      return await this.#run(call, executionWith(isPlainRead ? options : await variables.enter(effects, scope, connection, options)))
+      const result = await this.#run(
+        call,
+        executionWith(isPlainRead ? options : await variables.enter(effects, scope, connection, options)),
+      )
+      // The read of a table runs no program, and fails if the table has been replaced by a view.
+      if (isPlainRead && !this.#options.catalog.isBaseTable(call.table)) variables.record(effects, scope)
+      return result
     } catch (error) {
       if (isPlainRead) variables.record(effects, scope)
       // The statement may have failed because the table was altered and its cached metadata is stale.
