@@ -328,7 +328,8 @@ describe("one writer at a time: a coordinator's SQLite file", () => {
       immediate = setImmediate(turn)
     }
     let immediate = setImmediate(turn)
-    for (let n = 0; n < 200; n++) {
+    // A fast machine finishes 200 transactions before the event loop is due four times.
+    for (let n = 0, endAt = performance.now() + 100; n < 200 || performance.now() < endAt; n++) {
       const branch = await begin(one)
       await add(branch, `i${n}`)
       await branch.commit()

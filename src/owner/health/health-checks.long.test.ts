@@ -20,6 +20,19 @@ async function running(url: string): Promise<App> {
   return app
 }
 
+/** The app must know the trigger before it is slow. A new one makes the batch run again, and fire it before the commit. */
+async function withSlowCommits(url: string): Promise<App> {
+  const client = await connectClient(url)
+  const sleeping = (seconds: number) =>
+    `create or replace function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(${seconds}); return null; end'`
+  await client.query(
+    `${sleeping(0)}; create constraint trigger slowly after insert on step initially deferred for each row execute function slowly()`,
+  )
+  const app = await running(url)
+  await client.query(sleeping(4))
+  return app
+}
+
 async function holding(url: string, text: string): Promise<number> {
   const client = await connectClient(url)
   const { rows } = await client.query('select pg_backend_pid() as pid')
@@ -81,10 +94,8 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
 
   test('does not blame an unrelated session for a slow commit', async () => {
     const url = await createDatabase()
-    const app = await running(url)
-    await (await connectClient(url)).query(`create table report ();
-      create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(4); return null; end';
-      create constraint trigger slowly after insert on step initially deferred for each row execute function slowly()`)
+    const app = await withSlowCommits(url)
+    await (await connectClient(url)).query('create table report ()')
     await holding(url, 'lock table report')
     await reading(url)
     expect((await cause(app, /for their commit|Commits are slow/)).found).not.toContain('held by')
@@ -117,11 +128,7 @@ describe.skipIf(missing !== null).concurrent(`on PostgreSQL${missing === null ? 
   })
 
   test('reports a commit that does not finish as a problem of home', async () => {
-    const url = await createDatabase()
-    const app = await running(url)
-    await (await connectClient(url)).query(`
-      create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(4); return null; end';
-      create constraint trigger slowly after insert on step initially deferred for each row execute function slowly()`)
+    const app = await withSlowCommits(await createDatabase())
     expect(await cause(app, /waited .* for their commit|Commits are slow/)).toMatchObject({ check: 'home' })
   })
 })
