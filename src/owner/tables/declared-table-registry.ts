@@ -3,6 +3,7 @@
  * of a table with the same key columns share one `BoundTable`, and therefore one row cache.
  */
 import type { AnyCommand } from '../../app/command.ts'
+import { sharesTables } from '../../app/partitioning.ts'
 import type { Database, Row } from '../../databases/contract.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
 import { type ColumnSchema, type ForeignKey, type Predicted, type TableSchema, unknown } from '../../databases/table-contract.ts'
@@ -74,7 +75,9 @@ export class BoundTables {
         bindings.set(command, error)
       }
     }
-    const bound = bind([...described.values()])
+    const bound = bind([...described.values()], schemas.hasPartitions)
+    const tables = [...new Set(bound.values())]
+    if (tables.some(({ snapshot }) => snapshot !== null)) for (const table of tables) table.needsSnapshotCheck = true
     for (const command of commands) {
       if (bindings.has(command)) continue
       const named = Object.entries(command.options.tables ?? {})
@@ -82,7 +85,7 @@ export class BoundTables {
       bindings.set(command, own)
       markIfSpanning(own.map(({ table }) => table))
     }
-    return new BoundTables([...new Set(bound.values())], bindings)
+    return new BoundTables(tables, bindings)
   }
 
   /** Throws 'table-invalid' if the command has a misdeclared table. */
@@ -123,7 +126,7 @@ interface DescribedTable extends Pick<BoundTable, 'database' | 'catalog' | 'sche
   readonly declared: DeclaredTable
 }
 
-function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTable> {
+function bind(described: readonly DescribedTable[], hasPartitions: boolean): Map<DeclaredTable, BoundTable> {
   const bound = new Map<DeclaredTable, BoundTable>()
   for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
     const tables: BoundTable[] = []
@@ -143,7 +146,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
       const keyOf = ({ declared: { keyColumns } }: DescribedTable): readonly string[] => (keyColumns.length > 0 ? keyColumns : anyKey)
       const byKey = groupBy(ofTable, (each) => `${locks(each)} ${keyOf(each)}`)
       for (const same of byKey.values()) {
-        const table = boundTable(same, keyOf(same[0]), locks(same[0]))
+        const table = boundTable(same, keyOf(same[0]), locks(same[0]), hasPartitions)
         const { name, cascades } = table.schema
         if (byKey.size > 1 || ofDatabase.some(({ schema }) => sharesRows(schema, table.schema)))
           table.anyWriteFallback ??= { reason: 'two-keys', table: name, detail: null }
@@ -171,10 +174,17 @@ const mayCascadeFromIndex = ({ updatedBy, parentColumns }: ForeignKey, described
 const sharesRows = (a: TableSchema, b: TableSchema): boolean =>
   a.descendants?.includes(b.identity) === true || b.descendants?.includes(a.identity) === true
 
-function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: readonly string[], isWritable: boolean): BoundTable {
+function boundTable(
+  same: readonly [DescribedTable, ...DescribedTable[]],
+  key: readonly string[],
+  isWritable: boolean,
+  hasPartitions: boolean,
+): BoundTable {
   const [{ declared, database, catalog, schema, insertTimes }] = same
   const { engine, options } = declared.database
-  const isSerializable = engine === 'sqlite' || (options['isolation'] ?? 'read committed') !== 'read committed'
+  const isolation = options['isolation'] ?? 'read committed'
+  const isShared = hasPartitions && sharesTables([declared.database])
+  const snapshot = isolation === 'read committed' ? null : isolation === 'repeatable read' && isShared ? 'shared' : 'own'
   const writers = same.map(({ declared }) => declared.options).filter(({ readOnly }) => readOnly !== true)
   const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
   for (const { name, isComputed } of schema.columns.values()) if (isComputed) computed.push(name)
@@ -192,7 +202,9 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     schema,
     key,
     isWritable,
-    isSerializable,
+    isSerializable: engine === 'sqlite' || snapshot !== null,
+    snapshot,
+    needsSnapshotCheck: false,
     spansDatabases: false,
     computed,
     anyWriteFallback,

@@ -14,6 +14,7 @@ import { InsertTimes } from './insert-times.ts'
 export type DeclaredTable = Tables[string]
 
 export class TableSchemas {
+  readonly hasPartitions: boolean
   readonly #handles: ReadonlyMap<string, CatalogHandle>
   readonly #cache = new Map<DeclaredTable, TableSchema>()
   readonly #insertTimes = new Map<string, InsertTimes>()
@@ -22,7 +23,8 @@ export class TableSchemas {
    * Tables are resolved against the handles in `databases`, because a test app replaces the database handles that the
    * tables were declared with.
    */
-  constructor(databases: readonly DatabaseHandle[]) {
+  constructor(databases: readonly DatabaseHandle[], hasPartitions = false) {
+    this.hasPartitions = hasPartitions
     this.#handles = new Map(databases.map((handle) => [handle.name, handle]))
   }
 
