@@ -14,6 +14,8 @@ export interface ClientMethods {
    * The wrapper ignores these calls, because only the code that acquired the client may release it.
    */
   readonly releases: ReadonlySet<PropertyKey>
+  /** Called with the value of each promise that a sending method has returned. */
+  readonly onResult?: ((result: unknown) => void) | undefined
 }
 
 export const postgresMethods: ClientMethods = { sends: new Set(['query', 'end']), releases: new Set(['release']) }
@@ -59,11 +61,12 @@ export async function withScopedClient<Client extends object, T>(
  */
 export function scopedClient<Client extends object>(
   client: Client,
-  { sends, releases }: ClientMethods,
+  { sends, releases, onResult }: ClientMethods,
   checkOpen: (target: object, args: readonly unknown[]) => unknown,
   refuse: (error: unknown, args: readonly unknown[]) => unknown = createRejecter(),
 ): Client {
-  const scopedStatement = (statement: object): object => scopedClient(statement, { sends, releases: new Set() }, checkOpen, refuse)
+  const scopedStatement = (statement: object): object =>
+    scopedClient(statement, { sends, releases: new Set(), onResult }, checkOpen, refuse)
   return new Proxy(client, {
     get(target, name) {
       const value: unknown = Reflect.get(target, name, target)
@@ -73,7 +76,7 @@ export function scopedClient<Client extends object>(
       return (...args: unknown[]): unknown => {
         const send = (): unknown => {
           const result = Reflect.apply(value, target, args) as object | PromiseLike<object>
-          if (!prepares.has(name)) return result
+          if (!prepares.has(name)) return onResult !== undefined && result instanceof Promise ? observed(result, onResult) : result
           return 'then' in result ? result.then(scopedStatement) : scopedStatement(result)
         }
         let ready: unknown
@@ -92,6 +95,12 @@ export function scopedClient<Client extends object>(
       }
     },
   })
+}
+
+async function observed(running: Promise<unknown>, onResult: (result: unknown) => void): Promise<unknown> {
+  const result = await running
+  onResult(result)
+  return result
 }
 
 /**

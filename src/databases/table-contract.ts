@@ -52,6 +52,8 @@ export interface ColumnSchema {
   readonly defaultValue: Predicted
   /** The sequences that the default may advance, in lower case and without their schemas. See also `anySequence`. */
   readonly sequences: readonly string[]
+  /** True if the default may read a clock that runs during a transaction. */
+  readonly readsClock: boolean
   /** True if the database may set the column in any write, as it does for a generated column. */
   readonly isComputed: boolean
   /** True if only a new row can get a value for the column, as with `generated always as identity`. An update ignores the value. */

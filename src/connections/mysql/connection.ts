@@ -101,6 +101,8 @@ export class Connection {
    * pools that allow multiple statements per call.
    */
   pendingBegin: string | null = null
+  /** Like `pendingBegin`, for a statement that follows it. Its result is ignored. */
+  pendingStatement: string | null = null
   readonly client: PoolConnection
   readonly state: ConnectionState
   readonly #host: ConnectionHost
@@ -143,7 +145,8 @@ export class Connection {
    * size of most texts does not have to be computed.
    */
   fits(text: string): boolean {
-    const bytesMax = this.state.packetBytesMax - reservedPacketBytes - (this.pendingBegin?.length ?? 0)
+    const bytesMax =
+      this.state.packetBytesMax - reservedPacketBytes - (this.pendingBegin?.length ?? 0) - (this.pendingStatement?.length ?? 0)
     return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
   }
 
@@ -169,14 +172,15 @@ export class Connection {
       throw tooLargeError(this.state.packetBytesMax, context)
     }
     const { pendingBegin } = this
-    this.pendingBegin = null
+    const ahead = [pendingBegin, this.pendingStatement].filter((each) => each !== null)
+    this.pendingBegin = this.pendingStatement = null
     try {
       const zone = options.inOriginalZone === true ? this.state.originalZone : utcZone
       if (zone !== this.state.zone) await this.#changeZone(zone, options, context)
       if (options.isTraced !== undefined && options.isTraced !== this.state.isTraced) await this.#switchTrace(options, context)
       if (this.#unconfirmedBegin !== null) await this.#confirmBegin(this.#unconfirmedBegin, options, context)
-      if (pendingBegin === null) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
-      return (await this.#runWithTimeout(text === '' ? pendingBegin : `${pendingBegin}; ${text}`, options, context)).slice(1)
+      if (ahead.length === 0) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
+      return (await this.#runWithTimeout((text === '' ? ahead : [...ahead, text]).join('; '), options, context)).slice(ahead.length)
     } catch (error) {
       this.#unconfirmedBegin ??= pendingBegin
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true
@@ -268,7 +272,7 @@ export class Connection {
         (results) => {
           if (interruption !== null) return
           end()
-          this.#recordSettings(results, text)
+          this.recordSettings(results, text)
           resolve(results)
         },
         (error: unknown) => {
@@ -281,7 +285,7 @@ export class Connection {
   }
 
   /** The server also reports a setting that it has restored itself, as after NOWAIT or the hint SET_VAR. */
-  #recordSettings(results: readonly Result[], text: string): void {
+  recordSettings(results: readonly Result[], text = ''): void {
     const { expectedSettings, changedSettings } = this.state
     for (const [name, value] of reportedSettings(results)) {
       if (isOwnSetting(name, text)) expectedSettings.set(name, value)

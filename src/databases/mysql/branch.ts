@@ -35,7 +35,7 @@ import { idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
 import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHost, lastInsertIdSql } from './system-tables/id-marks.ts'
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
-import { rowsOf } from '../../connections/mysql/results.ts'
+import { type Result, rowsOf } from '../../connections/mysql/results.ts'
 import { awaitsPrepared, listPreparedSql, pollPrepared } from './catalog/prepared-writers.ts'
 import { namesInSql, viewOrRoutineQuery } from './catalog/stored-programs.ts'
 import { isCatalogQuery } from '../sql/table-schema.ts'
@@ -181,7 +181,10 @@ export class MysqlBranch implements Branch {
   #lendClient(): object {
     variablesOf(this.#connection).enterRaw(this.#scope)
     const begun = this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
-    return scopedClient(this.#connection.client, mysqlMethods, () => {
+    const onResult = (result: unknown): void => {
+      if (Array.isArray(result)) this.#connection.recordSettings([result[0] as Result].flat() as Result[])
+    }
+    return scopedClient(this.#connection.client, { ...mysqlMethods, onResult }, () => {
       this.#assertClientUsable()
       return begun.then(() => this.#assertClientUsable())
     })

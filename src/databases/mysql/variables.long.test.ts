@@ -341,6 +341,15 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     for (let round = 0; round < 3; round++) expect(await transact('select @raw')).toBeNull()
   })
 
+  it("keeps the raw client's settings from later transactions", async () => {
+    const { participant, transact } = await openShop()
+    const usual = await transact('select @@max_sort_length')
+    const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    await (branch.client as mysql2.Connection).query('set session max_sort_length = 9')
+    await branch.commit()
+    for (let round = 0; round < 3; round++) expect(await transact('select @@max_sort_length')).toBe(usual)
+  })
+
   it('keeps a name of more than 64 bytes from later scopes, or refuses it', async () => {
     const name = `@${'名'.repeat(30)}`
     const own = (await openShop()).transact(`select ${name} := 1`, `select ${name}`)

@@ -48,7 +48,7 @@ import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
 import type { TriggerSummary } from './scopes/trigger-summary.ts'
-import { hasWrittenPart, temporaryTablesGuard } from './scopes/written-tables.ts'
+import { hasWrittenPart, temporaryTablesGuard, temporaryTablesQuery, dropTemporaryTables } from './scopes/written-tables.ts'
 import {
   restoreZoneSql,
   sessionSettingsSql,
@@ -134,7 +134,8 @@ export class PostgresBranch implements Branch {
   #pipelined: PipelinedCalls | null = null
   /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
-  #finalChecks: readonly PipelineStatement[] = []
+  /** Keeps the temporary tables of a home's transaction from the next one. */
+  #temporaryTablesPart: PipelineStatement
   readonly #scope: CommandScope
   readonly #triggers: TriggerSummary
   readonly #catalogConnections: Connections | null
@@ -155,6 +156,8 @@ export class PostgresBranch implements Branch {
     this.#signal = start.signal
     this.#beforePrepare = beforePrepare
     this.#triggers = context.triggers
+    // A user's pool may create temporary tables in each new session, so its connection is replaced instead.
+    this.#temporaryTablesPart = isShared && !connection.serverInfo.pooled ? temporaryTablesQuery : dropTemporaryTables
     this.#catalogConnections = context.catalogConnections
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
@@ -339,7 +342,7 @@ export class PostgresBranch implements Branch {
 
   /** Makes the commit fail if the transaction has written a temporary table. PREPARE TRANSACTION always refuses those. */
   refuseTemporaryTables(): void {
-    this.#finalChecks = [temporaryTablesGuard]
+    this.#temporaryTablesPart = temporaryTablesGuard
   }
 
   async savepoint(): Promise<void> {
@@ -388,7 +391,7 @@ export class PostgresBranch implements Branch {
    * because home's tables already show what has committed.
    */
   commitWith(parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
-    return this.#end('commit', 'committed', [...parts, cachedPart('commit')])
+    return this.#end('commit', 'committed', [...parts, cachedPart('commit')], true)
   }
 
   async abort(): Promise<void> {
@@ -397,7 +400,12 @@ export class PostgresBranch implements Branch {
     if (this.#state === 'aborted') await this.#rollBackOnce()
   }
 
-  async #end(action: 'prepare' | 'commit', end: 'prepared' | 'committed', parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
+  async #end(
+    action: 'prepare' | 'commit',
+    end: 'prepared' | 'committed',
+    parts: readonly PipelineStatement[],
+    isHome = false,
+  ): Promise<readonly Result[]> {
     this.#assertOpen()
     this.#state = 'closing'
     // Wait for calls that were not awaited, because they are also part of the transaction.
@@ -409,7 +417,7 @@ export class PostgresBranch implements Branch {
     try {
       // An app that has used the raw client manages the session's settings itself.
       const lastScope = this.#client === null ? this.#scope.finalParts() : []
-      guards = this.#scope.guards()
+      guards = this.#scope.guards(isHome)
       const others = this.#catalogConnections
       if (others !== null) await this.#checkOutsideSnapshot(others, [...this.#scope.versionChecks, ...guards])
       this.#assertCanSend(action)
@@ -418,7 +426,14 @@ export class PostgresBranch implements Branch {
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
       const opening = this.#takePreamble()
-      const preamble = [...opening, ...(pipelined?.parts ?? []), ...lastScope, ...guards, ...this.#finalChecks, syncCommitPart]
+      const preamble = [
+        ...opening,
+        ...(pipelined?.parts ?? []),
+        ...lastScope,
+        ...guards,
+        ...(isHome ? [this.#temporaryTablesPart] : []),
+        syncCommitPart,
+      ]
       const results = await this.#sendMessage([...preamble, ...qualified], action)
       const command = results.at(-1)?.command
       // In a failed transaction, COMMIT and PREPARE TRANSACTION both return without an error, but with the command tag ROLLBACK.
@@ -428,7 +443,8 @@ export class PostgresBranch implements Branch {
           `PostgreSQL '${this.participant}' answered ${action.toUpperCase()} with ${command}, so nothing was stored.`,
         )
       this.#state = end
-      connection.release()
+      if (results[preamble.length - 2]?.rows[0]?.['has_temporary'] === true && isHome) connection.destroy()
+      else connection.release()
       pipelined?.resolve(results.slice(opening.length))
       return results.slice(preamble.length)
     } catch (error) {

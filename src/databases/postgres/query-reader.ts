@@ -20,6 +20,7 @@ import { transactionSettings } from './session-settings.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
 import { PostgresSnapshot } from './query-snapshot.ts'
+import { discardLastIds, mentionsLastId } from './scopes/last-ids.ts'
 import { catalogFor, nameResolutionOf, nameResolutionQuery } from './scopes/name-resolution.ts'
 import { QueryScope, type QueryScopeContext, type ScopedResult } from './scopes/query-scope.ts'
 import { SettingFunctions } from './scopes/setting-functions.ts'
@@ -49,7 +50,10 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   const sharedSettings = [`set local statement_timeout = ${statementTimeoutMs}`, ...transactionSettings]
   const isShared = (connection: PostgresConnection): boolean => !connections.pool.isOwn || connection.serverInfo.pooled
   const settingsFor = (connection: PostgresConnection): readonly string[] => (isShared(connection) ? sharedSettings : [])
-  const beginOn = (connection: PostgresConnection): PipelineStatement[] => ['begin read only', ...settingsFor(connection)].map(uncachedPart)
+  const beginOn = (connection: PostgresConnection, call: MethodCall): PipelineStatement[] => [
+    ...['begin read only', ...settingsFor(connection)].map(uncachedPart),
+    ...(call.method === 'sql' && mentionsLastId(call.parts) ? [discardLastIds] : []),
+  ]
 
   async function statementOf(call: MethodCall, cache: TableMetadataCache, connection: PostgresConnection): Promise<Statement> {
     if (call.method === 'sql') return methods.sql(call)
@@ -69,7 +73,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
     const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalog, connection)
     const statement = { text, values, cacheable: false, rows, inOriginalZone }
-    const results = await connection.read([...beginOn(connection), statement, rollback], 'read', deadlineMs)
+    const results = await connection.read([...beginOn(connection, call), statement, rollback], 'read', deadlineMs)
     return results === null ? null : read(results.at(-2) ?? noResult)
   }
 
@@ -91,7 +95,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
 
   /** Runs one read after the statements of `settings`, in a transaction that is rolled back. Returns null like `send`. */
   async function sendWith(connection: PostgresConnection, ...[settings, call, probe]: ScopedRead): Promise<ScopedResult | null> {
-    const preamble = [...beginOn(connection), ...settings.statements]
+    const preamble = [...beginOn(connection, call), ...settings.statements]
     // The metadata of a table must be read under the settings, so they cannot be in the same message as the statement.
     const isRaw = call.method === 'sql'
     if (!isRaw && (await connection.read(preamble, 'read', deadlineMs)) === null) return null

@@ -18,12 +18,13 @@ export interface ColumnMetadata {
 /**
  * Builds the schema of each column. `checks` contains the SQL of check constraints, generated columns and expression
  * indexes. `relations` contains the SQL of unique indexes and foreign keys, or the names of their columns. A column is
- * assumed to be used by every SQL text that contains its name.
+ * assumed to be used by every SQL text that contains its name. `runningClock` matches the defaults that are `readsClock`.
  */
 export function columnSchemasOf(
   metadata: readonly ColumnMetadata[],
   checks: readonly string[],
   relations: readonly string[],
+  runningClock = /time|date|now|julianday|unixepoch|uuid/i,
 ): Map<string, ColumnSchema> {
   const nonNegative = checks.map((sql) =>
     /^check[\s(]*(["`][^"`]+["`]|[\w\u0080-\uffff]+)\s*>=\s*\(?0\)?(?:::numeric)?[\s)]*$/i.exec(sql)?.[1]?.replace(/["`]/g, ''),
@@ -47,6 +48,7 @@ export function columnSchemasOf(
         store,
         defaultValue: constant === unknown ? unknown : store(constant),
         sequences: sequencesIn(defaultSql ?? '', sequence ?? null),
+        readsClock: constant === unknown && runningClock.test(defaultSql ?? ''),
         isComputed,
         isInsertOnly,
         isChecked: isComputed || isInsertOnly || isChecked(name),

@@ -8,8 +8,9 @@ import { idRequestOf, markRow } from '../../databases/sql/id-reservation.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId, StoredOutcome } from '../contract.ts'
 import { checkDeferredKeys, hasDeferredKeys } from './deferred-foreign-keys.ts'
-import type { AppFile } from './file.ts'
+import { type AppFile, internalSqlError } from './file.ts'
 import { IdMarks, skippingReservedIds } from './id-marks.ts'
+import { clearLastWrite } from './last-write.ts'
 
 /** The operations that home provides to a batch. */
 export interface BatchHooks {
@@ -27,6 +28,8 @@ export class SqliteBatch implements DecidingBatch {
   readonly #handles = new Map<string, Database>()
   readonly #hooks: BatchHooks
   readonly #idMarks = new IdMarks()
+  /** The files that the current scope has used. The others still describe the last write of an earlier command. */
+  readonly #usedFiles = new Set<AppFile>()
   #withDeferredKeys: readonly AppFile[] | null = null
   #open = true
   #failure: unknown = null
@@ -59,6 +62,7 @@ export class SqliteBatch implements DecidingBatch {
   async endScope(): Promise<void> {
     if (this.#failure !== null) throw this.#failure
     this.#assertActive('of this batch')
+    this.#usedFiles.clear()
     try {
       this.#withDeferredKeys ??= [...this.#files.values()].filter(hasDeferredKeys)
       for (const file of this.#withDeferredKeys) checkDeferredKeys(file)
@@ -75,6 +79,7 @@ export class SqliteBatch implements DecidingBatch {
   async rollbackToSavepoint(): Promise<void> {
     this.#savepointOnAll('rollback to')
     this.#savepointOnAll('release')
+    this.#usedFiles.clear()
     this.#failure = null
   }
 
@@ -108,6 +113,7 @@ export class SqliteBatch implements DecidingBatch {
   #run(file: AppFile, method: PackedCall): PackedRows | number {
     this.#assertActive(`on '${file.name}'`)
     try {
+      if (!this.#usedFiles.has(file)) this.#enter(file)
       const request = idRequestOf(method)
       if (request !== undefined) return packRows([markRow(this.#idMarks.reserve(file, request))])
       this.#idMarks.beforeCall(file, method)
@@ -118,6 +124,15 @@ export class SqliteBatch implements DecidingBatch {
       this.#failure ??= error
       throw error
     }
+  }
+
+  #enter(file: AppFile): void {
+    try {
+      clearLastWrite(file)
+    } catch (error) {
+      throw internalSqlError(file.name, error)
+    }
+    this.#usedFiles.add(file)
   }
 
   #savepointOnAll(action: 'savepoint' | 'rollback to' | 'release'): void {

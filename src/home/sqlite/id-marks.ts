@@ -14,6 +14,7 @@ import { type PackedRows, packRows, unpackRows } from '../../databases/sqlite/me
 import { quotedOrComment } from '../../databases/sqlite/methods/large-numbers.ts'
 import { asciiLowerCase, quoteIdentifier } from '../../std/text/sql-names.ts'
 import type { AppFile } from './file.ts'
+import { setLastWrite } from './last-write.ts'
 
 /**
  * Runs at every start, and not as a migration step. Earlier releases ignore the table, so it needs no new version that
@@ -85,21 +86,15 @@ function translatingErrors<T>(file: AppFile, action: () => T): T {
 }
 
 /**
- * Runs `write`, and then gives `last_insert_rowid()` and `changes()` their earlier values, which only another write can
- * do. That takes a row for each change, so `changes()` is restored only if `nextSql` or the schema may read it.
+ * Runs `write`, and then gives `last_insert_rowid()` and `changes()` their earlier values. That takes a row for each
+ * change, so `changes()` is restored only if `nextSql` or the schema may read it.
  */
 function keepingLastWrite(file: AppFile, nextSql: string, write: () => void): void {
   const last = file.statement('select changes() as count, cast(last_insert_rowid() as text) as id').get() as { count: number; id: string }
   write()
   const isRead = (): boolean =>
     /\bchanges\s*\(/i.test(nextSql) || selectText(file, "select name from sqlite_master where sql like '%changes%()%'") !== undefined
-  file.statement('create temp table if not exists headrace_last_write (unused)').run()
-  file.statement('delete from temp.headrace_last_write').run()
-  file
-    .statement(`with recursive copy (n) as (select 1 union all select n + 1 from copy where n < ?)
-      replace into temp.headrace_last_write (rowid) select cast(? as integer) from copy`)
-    .run(last.count > 1 && isRead() ? last.count : 1, last.id)
-  if (last.count === 0) file.statement('delete from temp.headrace_last_write where 0').run()
+  setLastWrite(file, last.id, last.count > 1 && !isRead() ? 1 : last.count)
 }
 
 /** Returns the call with ids for its new rows, if SQLite would give them reserved ids. */

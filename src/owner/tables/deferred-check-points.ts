@@ -4,7 +4,8 @@
  * violation of an earlier, unchecked command. Any other violation is still there at the end of the segment.
  *
  * A check also fires the deferred triggers, which may write. So a check is made before the next read too, if a trigger
- * may be pending. After a check, the settings that triggers have made are undone.
+ * may be pending. After a check, the settings that triggers have made are undone. The session also forgets its last
+ * generated id, so a check precedes a command whose trigger may read that id.
  */
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
@@ -15,6 +16,7 @@ import { parentKeyOf, suppliedParentId } from './write-buffer.ts'
 /** A trigger or a cascade may write any table, and a constraint trigger may read any table. */
 const isOpaque = ({ shape }: Write): boolean =>
   shape.sideEffectFallback !== null || shape.table.schema.deferred === 'triggers' || shape.table.schema.changesSettings === true
+const mayReadLastId = ({ shape }: Write): boolean => shape.sideEffectFallback !== null && shape.table.schema.sideEffects !== null
 const changesKeys = ({ shape }: Write): boolean => shape.table.schema.deferred === 'keys' && (shape.createsRows || shape.isRelated)
 
 export class DeferredCheckPoints {
@@ -30,7 +32,7 @@ export class DeferredCheckPoints {
   add(writes: readonly Write[]): boolean {
     const needsCheck = this.#hasOpaqueWrite
       ? writes.length > 0
-      : this.#added.size + this.#removed.size > 0 && writes.some((write) => this.#mayRepair(write))
+      : writes.some(mayReadLastId) || (this.#added.size + this.#removed.size > 0 && writes.some((write) => this.#mayRepair(write)))
     if (needsCheck) this.#clear()
     for (const write of writes) this.#record(write)
     return needsCheck

@@ -7,6 +7,8 @@ import { afterTest, startForTest, temporaryFolder } from '../../../test/support/
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import type { Database, InternalSelectOptions } from '../../databases/contract.ts'
 import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
+import { MysqlBranch } from '../../databases/mysql/branch.ts'
+import { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { newGid } from '../../databases/test-support/engines.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
@@ -38,17 +40,19 @@ async function start(engine: 'postgres' | 'mariadb', handlerTimeoutMs = 10_000) 
     Object.fromEntries(names.map((name) => [name, table<Row>(handle, name, { readOnly: name === 'price' }).key('id')])),
     { handlerTimeoutMs },
   )
-  const waiters =
-    engine === 'postgres'
-      ? waitingOnPostgres
-      : `select 1 from information_schema.processlist, information_schema.global_status where db = database() and id <> connection_id()
-          and info rlike 'for update|^update|^delete' and variable_name = 'innodb_row_lock_current_waits' and variable_value > 0`
+  async function isWaiting(): Promise<boolean> {
+    if (engine === 'postgres') return (await runExternal(waitingOnPostgres)).length > 0
+    const running = await runExternal(`select 1 from information_schema.processlist
+      where db = database() and id <> connection_id() and info rlike 'for update|^update|^delete'`)
+    const [waits] = await runExternal("show global status like 'innodb_row_lock_current_waits'")
+    return running.length > 0 && Number(waits?.['Value']) > 0
+  }
   /** Takes a lock, and starts the commands. As soon as they wait for the lock, runs the other statements and commits. */
   async function whileWaiting(lock: string, commands: () => Promise<unknown[]>, ...statements: string[]): Promise<unknown[]> {
     await runExternal('begin')
     await runExternal(lock)
     const results = commands()
-    await vi.waitFor(async () => expect(await runExternal(waiters)).not.toEqual([]), { timeout: 20_000, interval: 2 })
+    await vi.waitFor(async () => expect(await isWaiting()).toBe(true), { timeout: 20_000, interval: 2 })
     for (const statement of [...statements, 'commit']) await runExternal(statement)
     return results
   }
@@ -128,41 +132,53 @@ describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
       expect(results.at(-1)).toBe(1)
     })
 
-    it.each([{}, ...(engine === 'mariadb' ? [{ id: null }, { id: 0 }] : [])])(
-      'numbers a row after the lock of a new row: %o',
-      async (id) => {
+    // The insert of the room may wait for another program, whose rows must get lower numbers and earlier times.
+    it.each<[string, object, boolean]>([
+      ['id serial', {}, true],
+      ['id int', {}, false],
+      ...((engine === 'mariadb'
+        ? [
+            ['id serial', { id: null }, true],
+            ['id serial', { id: 0 }, true],
+            ['at datetime(6) default current_timestamp(6)', {}, true],
+            ['at datetime default current_timestamp', {}, true],
+          ]
+        : [
+            ['at timestamptz default clock_timestamp()', {}, true],
+            ['at timestamptz default now()', {}, false],
+          ]) as never[]),
+    ])('fills in %s after the lock of a new row, given %o: %s', async (column, given, followsLock) => {
+      const { handle } = await openDatabase(engine, `create table room (id int primary key); create table log (${column}, who int)`)
+      const shop = await startSteps({ room: table<{ id: number }>(handle, 'room').key('id'), log: table(handle, 'log') })
+      const runCall = vi.spyOn((engine === 'mariadb' ? MysqlBranch : PostgresBranch).prototype, 'runCall')
+      afterTest(() => runCall.mockRestore())
+      await shop.batch(
+        ({ room, log }) => log.insert({ ...given, who: 1 }) ?? room.insert({ id: 1 }),
+        async ({ room, log }) => (await room.get(1)) && log.insert({ ...given, who: 2 }),
+      )
+      const inserted = runCall.mock.calls.flatMap(([call]) =>
+        call.method === 'insertMany' ? call.rows.map(({ who }) => who ?? 'room') : [],
+      )
+      expect(inserted).toEqual(followsLock ? [1, 'room', 2] : [1, 2, 'room'])
+    })
+
+    if (engine === 'mariadb')
+      it('marks an update after the lock of a new row', async () => {
         const { handle, runExternal } = await openDatabase(
           engine,
-          'create table room (id int primary key); create table log (id serial, who int)',
+          `create table room (id int primary key, at datetime(6) default current_timestamp(6));
+          create table tally (id int primary key, n int, at datetime(6) on update current_timestamp(6)); insert into tally values (1, 0, null)`,
         )
-        const shop = await startSteps({ room: table<{ id: number }>(handle, 'room').key('id'), log: table(handle, 'log') })
-        await shop.batch(({ room, log }) => log.insert({ ...id, who: 0 }) ?? room.insert({ id: 9 }))
-        await runExternal('begin')
-        let rivalInsert: Promise<unknown> | undefined
-        const ran = vi.fn()
-        const results = shop.batch(
-          async ({ room, log }) => {
-            await room.get(1)
-            rivalInsert ??= runExternal('insert into room values (1)')
-            await rivalInsert
-            log.insert({ ...id, who: 1 })
-            room.insert({ id: 1 })
-          },
-          async ({ room, log }) => {
-            const found = await room.get(1)
-            ran(found)
-            if (found !== null) log.insert({ ...id, who: 3 })
-          },
+        const shop = await startSteps({
+          room: table<{ id: number }>(handle, 'room').key('id'),
+          tally: table<{ id: number }>(handle, 'tally').key('id'),
+        })
+        await shop.batch(
+          async ({ room, tally }) => (await tally.get(1)) && (tally.add(1, { n: 1 }) ?? room.insert({ id: 1 })),
+          async ({ room, tally }) => (await room.get(1)) && tally.add(1, { n: 1 }),
         )
-        await vi.waitFor(() => expect(ran).toHaveBeenCalledWith({ id: 1 }), { timeout: 20_000, interval: 2 })
-        await new Promise((resolve) => setTimeout(resolve, 200))
-        for (const statement of ['insert into log (who) values (2)', 'delete from room where id = 1', 'commit'])
-          await runExternal(statement)
-        await results
-        // After a lock timeout, the second command may run first, and find no room.
-        expect((await runExternal('select who from log where who > 1 order by id'))[0]).toEqual({ who: 2 })
-      },
-    )
+        expect(await runExternal('select n, tally.at > room.at as is_later from room, tally')).toEqual([{ n: 2, is_later: 1 }])
+      })
 
     it.each([true, false])('writes after the lock of a row that is not stored yet (its own: %s)', async (isOwn) => {
       const shop = await start(engine)

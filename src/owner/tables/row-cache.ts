@@ -153,14 +153,17 @@ export class RowCache {
     }
   }
 
-  /** Returns true if the write's effect depends on what other transactions have committed when it is sent. */
+  /** Returns true if the write's effect depends on when it is sent, or on what other transactions have committed by then. */
   mustFollowLocks({ shape: { table, method, keepsPlace, createsRows }, values, id }: Write): boolean {
     if (keepsPlace || (method !== 'insert' && (id === null || !this.#cacheOf(table).isLocked(id)))) return true
+    const { columns, autoIncrement, marksChanges } = table.schema
+    if (marksChanges === true && method !== 'insert' && method !== 'delete') return true
     if (!createsRows) return false
-    const { columns, autoIncrement } = table.schema
     // AUTO_INCREMENT also numbers a row whose id is null or 0.
     if (autoIncrement !== undefined && Number(values[autoIncrement] ?? 0) === 0) return true
-    return [...columns.values()].some(({ name, sequences }) => values[name] === undefined && sequences.length > 0)
+    return [...columns.values()].some(
+      ({ name, sequences, readsClock }) => values[name] === undefined && (sequences.length > 0 || readsClock),
+    )
   }
 
   #commitWrite(write: Write, index: number): void {

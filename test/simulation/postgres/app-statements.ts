@@ -56,11 +56,13 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
   [
     /^select coalesce\(bool_or\(tginitdeferred\)/,
     () =>
-      rowsOf('has_deferred:bool has_immediate:bool changes_settings:bool checked_tables:text', [
-        { has_deferred: false, has_immediate: false, changes_settings: false, checked_tables: '[]' },
+      rowsOf('has_deferred:bool has_immediate:bool changes_settings:bool reads_last_id:bool checked_tables:text', [
+        { has_deferred: false, has_immediate: false, changes_settings: false, reads_last_id: false, checked_tables: '[]' },
       ]),
   ],
   [/^select \(case when pg_my_temp_schema/, () => rowsOf('int4:int', [{ int4: 1 }])],
+  [/^select case when pg_my_temp_schema/, () => rowsOf('has_temporary:bool', [{ has_temporary: false }])],
+  [/^do \$\$ begin if pg_my_temp_schema/, () => ({ tag: 'DO' })],
   [/^set constraints all /, () => ({ tag: 'SET CONSTRAINTS' })],
   [/^do \$\$ declare names text/, () => ({ tag: 'DO' })],
   // No other program prepares a transaction, and the app's own branches have ended before a batch begins.

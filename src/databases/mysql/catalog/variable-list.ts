@@ -7,7 +7,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
 /** Leaves out the variables in which Headrace keeps facts about the session. */
-const isNotOwn = "variable_name not rlike '^(headrace_original_[0-9]+|headrace_kept|had_(global|schema)_trigger_grant)$'"
+const isNotOwn = "variable_name not rlike '^(headrace_original_[0-9]+|headrace_kept|headrace_last_id|had_(global|schema)_trigger_grant)$'"
 
 /** Returns the list that the session can read, or null. A working list is never empty, because Headrace sets variables itself. */
 export async function findVariableList(query: QueryFunction, isMariadb: boolean): Promise<string | null> {

@@ -25,6 +25,7 @@ import { columnIndexOf, type LiteralRows, type StatementSender } from './stateme
 import { type Upsert, upsert } from './upserts.ts'
 import { insertReturning, readByKey, type ReturningContext } from './returning.ts'
 import { runForOrm } from './orm-statements.ts'
+import { refuseEarlierNumbers, refuseLastResults } from './last-results.ts'
 import { statementOf } from './raw-sql.ts'
 import { changedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { variablesOf } from './session-variables.ts'
@@ -89,7 +90,7 @@ export class DatabaseMethods {
    */
   async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
     const variables = variablesOf(connection)
-    if (variables.needsReset(scope)) await variables.reset(connection, options)
+    if (variables.lastScope !== scope || variables.needsReset(scope)) await variables.switchTo(scope, connection, options)
     const executionWith = (given: RunOptions) => new MethodExecution(this.#options, this.#metadataCheck, connection, given)
     if (call.method === 'sql') return executionWith(options).sql(call, scope)
     this.#options.onUse?.(quotedTable(call.table))
@@ -228,6 +229,8 @@ class MethodExecution implements StatementSender {
     if (earlierVariables !== undefined) refuseEarlierVariables(statement.words, earlierVariables, this.name)
     if (isCatalogQuery(parts)) options = { ...options, isTraced: false }
     else {
+      if (this.#connection.state.readOnly) refuseLastResults(statement.words, this.name)
+      if (this.mariadb) refuseEarlierNumbers(statement.words, scope, this.name)
       this.#options.onUse?.(statement.words)
       options = await variablesOf(this.#connection).enterSql(statement.words, scope, this.#connection, options)
     }

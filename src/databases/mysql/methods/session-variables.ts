@@ -8,7 +8,8 @@
  * app's statements and from the bodies of stored programs. A reset also restores some settings, which a program may change.
  *
  * A *check* finds what the resets have missed: a program that is too new to be known, a hidden program whose variables
- * are not listed, or another setting. The session is then *spoiled*. It is closed, and a batch that has shared it is split.
+ * are not listed, another setting, or a temporary table. The
+ * session is then *spoiled*. It is closed, and a batch that has shared it is split.
  */
 import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
@@ -18,11 +19,10 @@ import { type Programs, readPrograms } from '../catalog/program-summary.ts'
 import { programsVersionQuery } from '../catalog/stored-programs.ts'
 import { clearingStatements, fitsMysqlList, readVariableList, unsetValue, variableValuesQuery } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
+import { clearLastResultsSql, readsLastStatement } from './last-results.ts'
 import { mayCallRoutine } from './raw-sql.ts'
 import { assignedBy, variableNamed, variablesIn } from './user-variables.ts'
 
-/** Matches a statement whose result would change if another statement were sent before it. */
-const readsLastResult = /\b(?:row_count|found_rows)\s*\(|^\W*get\b|@@[\w.]*(?:warning|error)_count/i
 const writeKeyword = /\b(?:insert|replace|update|delete)\b/i
 
 /** The settings that programs usually change. The server itself restores the SQL mode after a program. */
@@ -35,6 +35,9 @@ const tracesMax = 10_000
 const startTraces = `optimizer_trace_max_mem_size = 0, optimizer_trace_offset = 0, optimizer_trace_limit = ${tracesMax}`
 const tracesQuery =
   'select coalesce(max(insufficient_privileges), 0) as is_marked, count(*) as count from information_schema.optimizer_trace'
+
+/** A program can create no other table than a temporary one. MariaDB counts those separately. */
+const createdTablesQuery = "show session status like 'Com_create_t%able'"
 
 /** What a call may do to the session. */
 export interface Effects {
@@ -49,6 +52,8 @@ const stateTextOf = (results: readonly Result[]): string =>
 export class SessionVariables {
   /** The scope that may have assigned a variable since the last reset. */
   assigner: object | null = null
+  /** The scope to which the session's last results belong (`last-results.ts`). Null if they have been cleared. */
+  lastScope: object | null = null
   /** True if a call of the app has run since the last check that the session has passed. */
   needsCheck = false
   /** The scope whose calls are assumed to have assigned nothing, although no check has confirmed it. `this` stands for several. */
@@ -59,6 +64,7 @@ export class SessionVariables {
   #programs: Programs
   /** The results of `#stateQueries` in the new session. */
   #cleanState = ''
+  #createdTables = ''
   /** The number of listed variables at the last check. Null if a known program may have added some since. */
   #listLength: number | null = null
   readonly #multiStatements: boolean
@@ -78,10 +84,11 @@ export class SessionVariables {
     const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
     const names = list === null ? variables : (await readVariableList(query, list)).map(variableNamed)
     await this.#saveOriginals([...settingExpressions, ...names, ...this.#savedAtStart], connection, options)
-    const watch = `set session_track_system_variables = '*'${this.#canTrace ? `, ${startTraces}` : ''}`
-    const statements = [watch, 'show session variables', ...this.#stateQueries]
-    const [, all, ...state] = await runAll(connection, statements, this.#multiStatements, options)
+    const watch = `set session_track_system_variables = '*', last_insert_id = 0${this.#canTrace ? `, ${startTraces}` : ''}`
+    const statements = [watch, 'show session variables', createdTablesQuery, ...this.#stateQueries]
+    const [, all, created, ...state] = await runAll(connection, statements, this.#multiStatements, options)
     this.#cleanState = stateTextOf(state)
+    this.#createdTables = stateTextOf([created as Result])
     this.#listLength = rowsOf(state[1]).length
     for (const row of rowsOf(all)) connection.state.expectedSettings.set(String(row['Variable_name']), String(row['Value']))
     connection.state.changedSettings.clear()
@@ -108,7 +115,7 @@ export class SessionVariables {
 
   /** Call this before a call of the app is sent. Returns the options for its statements. */
   async enter(effects: Effects, scope: object, connection: Connection, options: RunOptions): Promise<RunOptions> {
-    if (this.mustCheckBefore(effects, scope)) await this.check(connection, options)
+    if (this.mustCheckBefore(effects, scope)) await this.check(connection, options, [], false)
     const isTraced = this.record(effects, scope) || (this.#canTrace && connection.state.readOnly)
     return isTraced ? { ...options, isTraced: true } : options
   }
@@ -133,7 +140,7 @@ export class SessionVariables {
     if (words.includes('@')) this.#listLength = null
     const names = assignedBy(words)
     const unsaved = list === null ? names.filter((name) => !this.#originals.has(name)) : []
-    if (!readsLastResult.test(words)) await this.#saveOriginals(unsaved, connection, options)
+    if (!readsLastStatement.test(words)) await this.#saveOriginals(unsaved, connection, options)
     else for (const name of unsaved) this.#savedAtStart.add(name)
     this.#isSpoiled ||= unsaved.some((name) => !this.#originals.has(name)) || (hasDynamicSql && /^\W*call\b/i.test(words))
     for (const name of names) if (!this.#originals.has(name)) this.#originals.set(name, unsetValue(isMariadb))
@@ -143,7 +150,7 @@ export class SessionVariables {
       mayRunHidden: list === null && (mayRunHidden(words, writes) || (calls && !this.#programs.seesAll)),
     }
     const needsStatement = this.mustCheckBefore(effects, scope) || (effects.mayRunHidden && connection.state.isTraced !== true)
-    if (!needsStatement || !readsLastResult.test(words)) return this.enter(effects, scope, connection, options)
+    if (!needsStatement || !readsLastStatement.test(words)) return this.enter(effects, scope, connection, options)
     this.record(effects, scope)
     this.#isSpoiled = true
     return options
@@ -181,9 +188,17 @@ export class SessionVariables {
     return this.assigner !== null && this.assigner !== scope
   }
 
-  async reset(connection: Connection, options: RunOptions): Promise<void> {
-    await runAll(connection, this.resetStatements(), this.#multiStatements, { ...options, shape: 'the reset of user variables' })
-    this.assigner = null
+  /** Call this before each call of the app. Resets the variables of another scope, and clears its last results. */
+  async switchTo(scope: object, connection: Connection, options: RunOptions): Promise<void> {
+    if (this.needsReset(scope)) {
+      await runAll(connection, this.resetStatements(), this.#multiStatements, { ...options, shape: 'the reset of user variables' })
+      this.assigner = null
+    }
+    if ((this.lastScope ?? scope) !== scope && !connection.state.readOnly) {
+      if (this.#multiStatements) connection.pendingStatement = clearLastResultsSql
+      else await connection.run(clearLastResultsSql, options)
+    }
+    this.lastScope = scope
   }
 
   resetStatements(): string[] {
@@ -197,7 +212,7 @@ export class SessionVariables {
    * Resets the variables if needed, and then checks the session. Returns false if it is spoiled. The statements in `then`
    * run afterwards in any case, in the same round trip.
    */
-  async check(connection: Connection, options: RunOptions, then: readonly string[] = []): Promise<boolean> {
+  async check(connection: Connection, options: RunOptions, then: readonly string[] = [], endsScope = true): Promise<boolean> {
     const run = (statements: readonly string[]): Promise<Result[]> =>
       runAll(connection, statements, this.#multiStatements, { shape: 'the check of the session', ...options })
     const { readOnly, isTraced, changedSettings } = connection.state
@@ -213,11 +228,13 @@ export class SessionVariables {
     const programs = this.#programs
     const reset = this.assigner === null ? [] : this.resetStatements()
     const state = this.#stateQueries
+    const created = endsScope && !readOnly ? [createdTablesQuery] : []
     // The traces are read before they include the query for the version, and the SET clears them.
     const unlisted = programs.list === null ? [this.#canTrace ? tracesQuery : 'select 0', programsVersionQuery(readOnly)] : []
     // The response to a SET reports the settings that a function has changed during a SELECT.
-    const end = `set ${this.#canTrace ? startTraces : 'sql_auto_is_null = @@session.sql_auto_is_null'}`
-    const results = (await run([...reset, ...state, ...unlisted, end, ...then])).slice(reset.length)
+    const end = `set ${endsScope ? 'last_insert_id = 0' : 'sql_auto_is_null = @@session.sql_auto_is_null'}${this.#canTrace ? `, ${startTraces}` : ''}`
+    const results = (await run([...reset, ...state, ...unlisted, ...created, end, ...then])).slice(reset.length)
+    const hasCreated = created.length > 0 && stateTextOf([results[state.length + unlisted.length] as Result]) !== this.#createdTables
     const [traces, version] = unlisted.map((_, index) => rowsOf(results[state.length + index])[0])
     const listLength = programs.list === null ? 0 : rowsOf(results[1]).length
     const isOutdated =
@@ -227,8 +244,11 @@ export class SessionVariables {
     this.#listLength = listLength
     if (isOutdated) programs.expiresAt = 0
     const hasRunHidden = this.#needsTraces && (Number(traces?.['is_marked']) === 1 || Number(traces?.['count']) >= tracesMax)
-    this.#isSpoiled = isOutdated || hasRunHidden || [...changedSettings].some((name) => !settings.includes(name))
-    ;[this.assigner, this.#unconfirmed, this.#needsTraces, this.needsCheck] = [null, null, false, this.#isSpoiled]
+    this.#isSpoiled = isOutdated || hasRunHidden || hasCreated || [...changedSettings].some((name) => !settings.includes(name))
+    this.assigner = this.#unconfirmed = null
+    if (endsScope) this.lastScope = null
+    this.#needsTraces = false
+    this.needsCheck = this.#isSpoiled
     return !this.#isSpoiled
   }
 

@@ -7,6 +7,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
 import type { DatabaseMethods } from './database-methods.ts'
+import { clearLastResultsSql } from './last-results.ts'
 import { type Effects, variablesOf } from './session-variables.ts'
 
 /** Fewer calls are sent one by one, so that a lock timeout shows which rows were locked. */
@@ -14,6 +15,10 @@ const callsMin = 4
 /** All statements of a round trip share one timeout. */
 const callsMax = 100
 const charactersMax = 256 * 1024
+
+/** A rollback does not restore the last id, which a trigger of the repeated writes may read. */
+const savepoint = 'savepoint headrace_writes; set @headrace_last_id = last_insert_id()'
+const rollback = 'rollback to savepoint headrace_writes; do last_insert_id(@headrace_last_id)'
 
 interface ScopedCall {
   readonly call: TableCall
@@ -54,18 +59,19 @@ export class WritePipeline {
   async #sendFrom(at: number, options: RunOptions): Promise<void> {
     const connection = this.#connection
     const variables = variablesOf(connection)
-    let [text, end, { assigner }] = ['savepoint headrace_writes', at, variables]
+    let [text, end, { assigner, lastScope }] = [savepoint, at, variables]
     const entered: [Effects, object][] = []
     for (const { call, scope } of this.calls.slice(at, at + callsMax)) {
       const statements = await this.#methods.statementsOf(call, connection, options)
       const effects = variables.effectsOf(call)
       const needsReset = assigner !== null && assigner !== scope
-      const longer = [text, ...(needsReset ? variables.resetStatements() : []), ...(statements ?? [])].join('; ')
+      const clearing = (lastScope ?? scope) === scope ? [] : [clearLastResultsSql]
+      const longer = [text, ...(needsReset ? variables.resetStatements() : []), ...clearing, ...(statements ?? [])].join('; ')
       if (statements === null || longer.length > charactersMax || !connection.fits(longer)) break
       // A check needs a round trip of its own.
       const followsOtherScope = assigner === null && entered.some(([, earlier]) => earlier !== scope)
       if (variables.mustCheckBefore(effects, scope) || (effects.mayAssign && followsOtherScope)) break
-      ;[text, end] = [longer, end + 1]
+      ;[text, end, lastScope] = [longer, end + 1, scope]
       entered.push([effects, scope])
       assigner = effects.mayAssign ? scope : needsReset ? null : assigner
     }
@@ -81,12 +87,13 @@ export class WritePipeline {
     try {
       await connection.run(text, { ...options, ...(isTraced && { isTraced }), shape: 'the writes of several commands' })
       variables.assigner = assigner
+      variables.lastScope = lastScope
       this.#sent.isApplied = true
     } catch (error) {
       const code = HeadraceError.is(error) ? error.code : null
       // A lock timeout is repeated only if that takes no time.
       if (code !== 'sql-failed' && !(code === 'row-locked' && connection.state.lockWaitS === 0)) throw error
-      await connection.run('rollback to savepoint headrace_writes', options)
+      await connection.run(rollback, options)
     }
   }
 }

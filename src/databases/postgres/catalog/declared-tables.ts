@@ -4,6 +4,7 @@
  */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
+import { readsLastIdSql } from '../scopes/last-ids.ts'
 import { runQuery, columnSchemasOf, readsLastId } from '../../sql/table-schema.ts'
 import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
 import { awaitPreparedSql } from './prepared-writers.ts'
@@ -96,17 +97,10 @@ const triggerMaySkip = String.raw`exists (select from pg_trigger join pg_proc f 
 const writesPerStatement = `exists (select from pg_trigger join pg_proc f on f.oid = tgfoid
   where tgrelid = any(oids) and tgtype & ${perRow} = 0 and tgtype & ${onInsert | onDelete | onUpdate} <> 0 and ${functionMayWrite})`
 
-/** Matches a call of `currval` or `lastval` in a parsed expression. */
-const lastIdCall = "':funcid (1575|2559) '"
-
 /** True if a trigger of the table `t` may notice the order of the writes. */
 const triggerNeedsOrder = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal
   and (${functionMayWrite} or tgqual::text like '%{FUNCEXPR %'
     or prosrc ~* '\m((next|curr|last|set)val|(clock|statement)_timestamp|timeofday|uuidv7|(pg_)?notify)\M'))`
-
-/** True if any function or default reads the last generated id, which `nextId` changes for the later commands of a batch. */
-const anyReadsLastId = `(exists (select from pg_proc p where oid >= 16384 and (prosrc ~* 'currval|lastval' or to_jsonb(p) ->> 'prosqlbody' ~ ${lastIdCall}))
-  or exists (select from pg_attrdef where adbin::text ~ ${lastIdCall}))`
 
 /** True if the policies of the table `t` may skip the write of a visible row, or hide a written row. */
 const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
@@ -171,7 +165,7 @@ const describeQuery = (
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
   'rewritesWrites', relhasrules and relkind <> 'v',
   'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip}
-    or ${writesPerStatement} or ${expressionUsesRows} or case when ${triggerNeedsOrder} then ${anyReadsLastId} else false end,
+    or ${writesPerStatement} or ${expressionUsesRows} or case when ${triggerNeedsOrder} then ${readsLastIdSql} else false end,
   'needsOrder', ${triggerNeedsOrder},
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
@@ -268,6 +262,7 @@ export const tableCatalog: TableCatalog = {
         })),
         checks,
         [...indexes, ...foreignKeys.flatMap((key) => key.columns)],
+        /(?:clock|statement)_timestamp|timeofday|uuid\w*v[167]/,
       ),
       primaryKey: keys.find(({ isPrimary }) => isPrimary)?.columns ?? [],
       uniqueKeys: keys.filter(({ isImmediate }) => isImmediate).map((key) => key.columns),

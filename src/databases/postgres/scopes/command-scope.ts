@@ -13,6 +13,7 @@ import type { MethodCall, TableCall } from '../../sql/database-method-calls.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
 import { hiddenTableCheckSql } from '../catalog/time-defaults.ts'
 import { cachedPart } from '../system-tables/statements.ts'
+import { discardLastIds, mentionsLastId } from './last-ids.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
 import { isLockStatement, isSettingStatement, mayChangeSettings } from './setting-statements.ts'
@@ -62,6 +63,9 @@ const isFromTables = (call: MethodCall): boolean =>
     : call.method !== 'sql' && call.isBuffered === true
 
 const none: readonly PipelineStatement[] = []
+const failingGuard = checkPart(
+  `${versionCheck} false then '1' else 'a command may have read the last id of another' || current_user end)::int`,
+)
 const usualPath = { schemas: '' }
 
 export class CommandScope {
@@ -83,6 +87,10 @@ export class CommandScope {
   #beganAtSavepoint = false
   #hadCallsAtSavepoint = false
   #hasScopes = false
+  #hasBegun = false
+  /** True if the scope has begun with the last ids of earlier scopes, and if any scope of the transaction has then made a call. */
+  #hasEarlierIds = false
+  #hadCallWithEarlierIds = false
   /** True if no check of the declared tables' versions has followed the last call. That check also covers the triggers. */
   #hasUnverifiedCall = false
   #hasUsedCheckedTables = false
@@ -127,6 +135,7 @@ export class CommandScope {
   record(call: MethodCall, writes: boolean): Surrounding {
     const { triggers } = this.#context
     const before: ObservedStatement[] = []
+    this.#discardEarlierIds(call, before)
     // The summary must not be older than the schema of a declared table, and must be known before the table's first write.
     if (call.method === 'sql' && isDescribeQuery(call.parts[0] ?? '')) {
       triggers.invalidate()
@@ -146,6 +155,7 @@ export class CommandScope {
     if (triggerMayChangePath) this.#path = null
     if (writes) this.#writes.push(call)
     this.#hasCalls = this.#hasUnverifiedCall = true
+    this.#hadCallWithEarlierIds ||= this.#hasEarlierIds
     if (!this.#hasAskedForTriggers && triggers.isDue) before.push(triggers.query)
     this.#hasAskedForTriggers = true
     const after = isFromTables(call) ? none : this.#countCheckedWrites(before)
@@ -164,6 +174,16 @@ export class CommandScope {
       this.#unreported -= unreported
     }
     return { before, after: [...after, { ...nameResolutionQuery, onResult }] }
+  }
+
+  #discardEarlierIds(call: MethodCall, before: ObservedStatement[]): void {
+    const { triggers } = this.#context
+    if (call.method === 'sql' && (isLockStatement(call.parts) || isDescribeQuery(call.parts[0] ?? ''))) return
+    if (call.method === 'sql' && !isCatalogQuery(call.parts)) triggers.hasReadLastId ||= mentionsLastId(call.parts)
+    if (this.#hasBegun) return
+    this.#hasBegun = true
+    this.#hasEarlierIds = !triggers.discardsLastIds
+    if (triggers.discardsLastIds) before.push(discardLastIds)
   }
 
   /** Returns the statements to send after a call. The call's text does not show what a trigger, a function or a view writes. */
@@ -208,6 +228,8 @@ export class CommandScope {
    */
   rollBack(): void {
     if (!this.#beganAtSavepoint) return
+    // The command may have rejected because of what it has read.
+    this.#useFacts()
     this.#clear()
     this.#hasCalls = this.#hasUnverifiedCall = this.#hadCallsAtSavepoint
   }
@@ -219,6 +241,7 @@ export class CommandScope {
   }
 
   #clear(): void {
+    this.#hasBegun = false
     this.#writes = []
     this.#checkedWrites = null
     this.#hasCalls = false
@@ -245,9 +268,10 @@ export class CommandScope {
     return restore.length === 0 ? none : [checkAll, ...restore]
   }
 
-  /** Returns the guards (`trigger-summary.ts`) for the commit. Call it after `finalParts`. A transaction without scopes needs none. */
-  guards(): readonly PipelineStatement[] {
-    if (!this.#hasScopes) return none
+  /** Returns the guards (`trigger-summary.ts`) for the commit. Call it after `finalParts`. A coordinator's transaction needs none. */
+  guards(isHome: boolean): readonly PipelineStatement[] {
+    if (!this.#hasScopes && !isHome) return none
+    if (this.#hadCallWithEarlierIds && this.#context.triggers.discardsLastIds) return [failingGuard]
     const texts = new Set(Array.from(this.#usedFacts, (facts) => guardSql(facts, this.#hasUsedCheckedTables)))
     return Array.from(texts, checkPart)
   }

@@ -25,13 +25,17 @@ export const settingSourcePattern = String.raw`$re$set_config|update\s+(pg_catal
 /** SQL for a LIKE pattern that matches a parsed expression with a call of `set_config`. */
 export const setConfigPattern = `'%:funcid ' || 'pg_catalog.set_config'::regproc::oid || ' %'`
 
-/** A query for the catalog and the OID of each default, check, domain, policy, rule and trigger condition that calls `set_config` itself. */
-export const settingExpressionsSql = `select tableoid, oid from (select tableoid, oid, adbin::text as tree from pg_attrdef
+/** Returns a query for the catalog and the OID of each default, check, domain, policy, rule and trigger condition whose `tree` matches. */
+export const expressionsWhere = (
+  condition: string,
+): string => `select tableoid, oid from (select tableoid, oid, adbin::text as tree from pg_attrdef
   union all select tableoid, oid, tgqual::text from pg_trigger
   union all select tableoid, oid, conbin::text from pg_constraint union all select tableoid, oid, typdefaultbin::text from pg_type
   union all select tableoid, oid, concat(polqual, polwithcheck) from pg_policy
   union all select tableoid, oid, concat(ev_qual, ev_action) from pg_rewrite where ev_type <> '1') as expressions
-  where oid >= 16384 and tree like ${setConfigPattern}`
+  where oid >= 16384 and ${condition}`
+
+export const settingExpressionsSql = expressionsWhere(`tree like ${setConfigPattern}`)
 
 const withoutHarmlessCalls = (text: string): string => text.replace(insertTarget, ',').replace(harmlessCalls, ',')
 

@@ -10,6 +10,7 @@ import { failedStatements, type PipelineStatement, type Result } from '../../../
 import type { Row } from '../../contract.ts'
 import { rowVersions } from '../catalog/table-version.ts'
 import { literal } from '../methods/values.ts'
+import { lastIdFunctions, readsLastIdSql } from './last-ids.ts'
 import { setConfigPattern, settingExpressionsSql, settingSourcePattern } from './setting-statements.ts'
 
 /** The facts are read again after this time, so that a dropped trigger stops costing statements. */
@@ -72,8 +73,8 @@ export const readHasEffectsSql = `(exists (${withReaching(`(${isSetter} or ${isW
   or exists (select from pg_policy where concat(polqual, polwithcheck) like ${setConfigPattern}) or ${hasSettingView}
   or ${callsWritingBuiltIn})`
 
-/** The OIDs of `nextval`, `currval` and `lastval`. */
-const sequenceFunctionIds = '1574|1575|2559'
+/** The OID of `nextval` is 1574. */
+const sequenceFunctionIds = `1574|${lastIdFunctions}`
 
 /** True for a function that names a table or a view, or may do so in quotes or in a statement that it builds, or that uses a sequence. */
 const usesRows = String.raw`(case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':rtekind 0 |:funcid (${sequenceFunctionIds}) '
@@ -84,7 +85,7 @@ const usesRows = String.raw`(case when prosrc = '' then to_jsonb(p) ->> 'prosqlb
 /** An array with the user's functions that may read or write rows. */
 export const rowUsersSql = `array(${withReaching(usesRows)} select oid from reaching)`
 
-/** Changes whenever `changesSettingsSql` may give another result, and is much cheaper. */
+/** Changes whenever `changesSettingsSql` or `readsLastIdSql` may give another result, and is much cheaper. */
 const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
   ${['pg_proc', 'pg_attrdef', 'pg_policy', 'pg_rewrite'].map((catalog) => rowVersions(catalog, 'oid >= 16384')).join()},
   ${rowVersions('pg_trigger', 'tgqual is not null')}, ${rowVersions('pg_constraint', "contype = 'c'")}, ${rowVersions('pg_type', "oid >= 16384 and typtype = 'd'")})`
@@ -99,7 +100,8 @@ export const checkedWritesSql = `select (case when not current_setting('track_co
   end)::text as written from (${checkedTableIds}) as checked`
 
 const factsSql = `select coalesce(bool_or(tginitdeferred), false) as has_deferred, coalesce(bool_or(${isImmediate}), false) as has_immediate,
-  ${changesSettingsSql} as changes_settings, ${settingsVersionSql} as settings_version, ${checkedTablesSql}::text as checked_tables
+  ${changesSettingsSql} as changes_settings, ${readsLastIdSql} as reads_last_id,
+  ${settingsVersionSql} as settings_version, ${checkedTablesSql}::text as checked_tables
 from pg_trigger`
 
 export interface TriggerFacts {
@@ -109,6 +111,8 @@ export interface TriggerFacts {
   readonly hasImmediate: boolean
   /** True if a function changes a setting, and a trigger, a view or a table's expression may call it. */
   readonly changesSettings: boolean
+  /** See `last-ids.ts`. */
+  readonly readsLastId: boolean
   readonly settingsVersion: string
   /** The tables with a constraint trigger, or with a deferrable unique or exclusion constraint, in lower case. */
   readonly checkedTables: readonly string[]
@@ -116,17 +120,27 @@ export interface TriggerFacts {
 
 /** Builds the guard for these facts. It covers `checkedTables` only on request, because every new table may extend that list. */
 export function guardSql(facts: TriggerFacts, coversCheckedTables: boolean): string {
-  const { hasDeferred, hasImmediate, changesSettings, settingsVersion, checkedTables } = facts
+  const { hasDeferred, hasImmediate, changesSettings, readsLastId, settingsVersion, checkedTables } = facts
   const isUnexpected = `${hasDeferred ? 'false' : 'tginitdeferred'} or ${hasImmediate ? 'false' : isImmediate}`
   const conditions = [`not exists (select from pg_trigger where ${isUnexpected})`]
   if (coversCheckedTables) conditions.push(`${checkedTablesSql} <@ ${literal(JSON.stringify(checkedTables))}::jsonb`)
-  if (!changesSettings)
-    conditions.push(`case when ${settingsVersionSql} = ${literal(settingsVersion)} then true else not ${changesSettingsSql} end`)
+  const denied = [...(changesSettings ? [] : [changesSettingsSql]), ...(readsLastId ? [] : [readsLastIdSql])]
+  if (denied.length > 0)
+    conditions.push(`case when ${settingsVersionSql} = ${literal(settingsVersion)} then true else not (${denied.join(' or ')}) end`)
   return `${versionCheck} ${conditions.join(' and ')} then '1' else (select to_json(facts)::text from (${factsSql}) as facts) end)::int`
 }
 
 export class TriggerSummary {
-  facts: TriggerFacts = { hasDeferred: true, hasImmediate: true, changesSettings: false, settingsVersion: '', checkedTables: [] }
+  facts: TriggerFacts = {
+    hasDeferred: true,
+    hasImmediate: true,
+    changesSettings: false,
+    readsLastId: false,
+    settingsVersion: '',
+    checkedTables: [],
+  }
+  /** True once a statement of the app has read a last id. */
+  hasReadLastId = false
   #readAt = Number.NEGATIVE_INFINITY
 
   /** The statement that reads the facts. Its sender must call `onResult`. */
@@ -140,6 +154,10 @@ export class TriggerSummary {
 
   get isDue(): boolean {
     return performance.now() - this.#readAt >= maxAgeMs
+  }
+
+  get discardsLastIds(): boolean {
+    return this.hasReadLastId || this.facts.readsLastId
   }
 
   /** Assumes that every kind of deferrable constraint exists, until the facts have been read again. */
@@ -162,6 +180,7 @@ export class TriggerSummary {
       hasDeferred: row['has_deferred'] === true,
       hasImmediate: row['has_immediate'] === true,
       changesSettings: row['changes_settings'] === true,
+      readsLastId: row['reads_last_id'] === true,
       settingsVersion: String(row['settings_version']),
       checkedTables: JSON.parse(String(row['checked_tables'] ?? '[]')) as string[],
     }

@@ -1,0 +1,44 @@
+/**
+ * A session remembers its *last results*: the last generated id, the last numbers of MariaDB's sequences, and the row
+ * count and warnings of the last statement. They belong to one scope (see `session-variables.ts`), so they are cleared
+ * for the next one. The numbers of sequences cannot be cleared, so a scope may read only those that it has taken.
+ */
+import { HeadraceError } from '../../../std/errors/errors.ts'
+
+/** MariaDB keeps its warnings until a statement reads a table. */
+export const clearLastResultsSql = 'select last_insert_id(0) from (select 1) as cleared'
+
+/** Matches a statement whose result would change if another statement were sent before it. */
+export const readsLastStatement =
+  /\b(?:row_count|found_rows)\s*\(|^\W*(?:get|show\s+(?:count\W+)?(?:warnings|errors))\b|@@[\w.]*(?:warning|error)_count/i
+const usesLastId = /\blast_insert_id\s*\(|@@[\w.]*(?:last_insert_id|identity)\b/i
+
+/** Throws 'statement-refused' if a query's statement uses the last results, because each read may run in another session. */
+export function refuseLastResults(words: string, database: string): void {
+  if (readsLastStatement.test(words) || usesLastId.test(words))
+    throw new HeadraceError(
+      'statement-refused',
+      `In a query, a statement on '${database}' cannot read the id, the row count or the warnings of another. Use count(*) for found_rows().`,
+    )
+}
+
+const name = /(?:`[^`]+`|[\w$\u0080-\uffff]+)/.source
+const sequenceCall = new RegExp(
+  String.raw`(?<![\w$.])(?:(next|last)val\s*\(|(next|previous)\s+value\s+for)\s*(?:${name}\s*\.\s*)?(${name})`,
+  'gi',
+)
+const sequencesByScope = new WeakMap<object, Set<string>>()
+
+/** Throws 'statement-refused' if a statement reads the last number of a sequence from which its scope has taken none. */
+export function refuseEarlierNumbers(words: string, scope: object, database: string): void {
+  for (const [, short, long, quoted = ''] of words.matchAll(sequenceCall)) {
+    const sequence = quoted.replaceAll('`', '')
+    const taken = sequencesByScope.get(scope) ?? new Set()
+    if (/next/i.test(`${short ?? long}`)) sequencesByScope.set(scope, taken.add(sequence))
+    else if (!taken.has(sequence))
+      throw new HeadraceError(
+        'statement-refused',
+        `The last number of the sequence ${sequence} on '${database}' may be another command's. Call nextval(${sequence}) first, or use RETURNING.`,
+      )
+  }
+}

@@ -1,0 +1,179 @@
+/** Tests that a command cannot read what earlier commands have left in its session: their last id, or their temporary tables. */
+import { createPool } from 'mysql2/promise'
+import pg from 'pg'
+import { describe, expect, it } from 'vitest'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest } from '../../../test/support/apps.ts'
+import { type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { onlyOn } from '../../dev-servers/mysql.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { mysql } from '../../entries/mysql.ts'
+import { postgres } from '../../entries/postgres.ts'
+import { accept, type DatabaseHandle, type ReadDatabase, reject, table } from '../../index.ts'
+
+const noMariadb = serverMissing('mariadb')
+const tables = (key: string) => `create table cart (id ${key} primary key, name varchar(9) unique);
+  create table line (name varchar(9) primary key, n int)`
+const schemas = {
+  sqlite: `${tables('integer')} without rowid;
+    create trigger link after insert on line begin update line set n = last_insert_rowid() where name = new.name; end`,
+  mariadb: `${tables('int auto_increment')}; create trigger link before insert on line for each row set new.n = last_insert_id()`,
+  postgres: `${tables('serial')}; create function link() returns trigger language plpgsql as $$ begin
+      new.n := lastval(); return new; exception when object_not_in_prerequisite_state then new.n := 0; return new; end $$;
+    create trigger link before insert on line for each row execute function link()`,
+}
+
+const firstValue = async (database: ReadDatabase, sql: string) => Object.values((await database.run({ sql, params: [] }))[0] ?? {})[0]
+/** Returns a handler that runs the statements, and accepts with the first value of the last one. */
+const running =
+  (...statements: string[]): Step =>
+  async (_, { databases: { database } }) => {
+    let value: unknown
+    for (const sql of statements) value = await firstValue(database, sql)
+    return accept(value ?? null)
+  }
+const addCart = (name: string) => `insert into cart (name) values ('${name}')`
+
+/** With `isOwnPool`, the app gets a pool of the user's. A MySQL pool then takes one statement at a time. */
+async function start(engine: Engine, schema: string, isOwnPool = false) {
+  let url = ''
+  const database = await openDatabase(engine, schema, 'shop', async (given) => (url = given))
+  let { handle } = database
+  if (isOwnPool) {
+    const pool = engine === 'postgres' ? new pg.Pool({ connectionString: url }) : createPool(url)
+    afterTest(() => pool.end())
+    handle = (engine === 'postgres' ? postgres : mysql)('shop', { pool: pool as never }) as DatabaseHandle
+  }
+  const shop = await startSteps({ cart: table(handle, 'cart'), line: table(handle, 'line') }, engine === 'postgres' ? { home: handle } : {})
+  return { ...shop, ...database, handle }
+}
+
+async function connect(handle: DatabaseHandle) {
+  const participant = await (handle as ReturnType<typeof postgres>).connect()
+  afterTest(() => participant.close())
+  return participant
+}
+
+for (const [engine, isOwnPool] of [['sqlite'], ['mariadb', false], ['mariadb', true], ['postgres', false], ['postgres', true]] as const) {
+  const missing = engine === 'sqlite' ? null : serverMissing(engine)
+  describe.skipIf(missing !== null)(`on ${engine}, with the user's pool: ${isOwnPool}${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
+    it("gives a trigger no other command's last id", async () => {
+      const shop = await start(engine, schemas[engine], isOwnPool)
+      const cart =
+        (name: string): Step =>
+        ({ cart }) =>
+          cart.insert({ name })
+      const line =
+        (name: string): Step =>
+        ({ line }) =>
+          line.insert({ name })
+      const both: Step = ({ cart, line }) => cart.insert({ name: 'own' }) ?? line.insert({ name: 'own' })
+      await shop.batch(cart('a'), line('a'), cart('b'), line('b'), both, line('c'), cart('d'), line('d'), cart('e'))
+      await shop.batch(line('e'))
+      expect(await shop.runExternal('select name, n from line where n <> 0')).toEqual([{ name: 'own', n: 3 }])
+      expect(await shop.runExternal('select name from line')).toHaveLength(6)
+    })
+
+    it("gives a statement no other command's last id", async () => {
+      const shop = await start(engine, tables({ sqlite: 'integer', mariadb: 'int auto_increment', postgres: 'serial' }[engine]), isOwnPool)
+      const last = `select ${{ sqlite: 'last_insert_rowid', mariadb: 'last_insert_id', postgres: 'lastval' }[engine]}()`
+      const none = engine === 'postgres' ? expect.stringMatching(/lastval is not yet defined/) : 0
+      const rejecting: Step = async (...given) => (await running(addCart('gone'))(...given)) && reject('no')
+      const withoutId = running("update cart set name = 'a' where name = 'a'", last)
+      expect(await shop.alone(running(addCart('a')), withoutId, rejecting, running(last))).toEqual([null, none, 'no', none])
+      const [own] = await shop.alone(running(addCart('own'), last))
+      expect(await shop.runExternal("select id from cart where name = 'own'")).toEqual([{ id: own }])
+      expect(await shop.alone(running(last))).toEqual([none])
+    })
+  })
+}
+
+it.for([
+  ['sqlite', 'select changes()', 0],
+  ['mariadb', 'select found_rows()', 1],
+  ['mariadb', 'show warnings', null],
+] as const)("describes no other command's statement on %s: %s", { timeout: 60_000 }, async ([engine, sql, expected], context) => {
+  context.skip(engine === 'mariadb' && noMariadb !== null, noMariadb ?? '')
+  const shop = await start(engine, `${tables('integer')}; insert into cart values (1, 'a'), (2, 'b')`)
+  const earlier = engine === 'sqlite' ? 'update cart set name = name' : 'select cast(name as signed) from cart'
+  expect((await shop.alone(running(earlier), running(sql)))[1]).toBe(expected)
+})
+
+const noPostgres = serverMissing('postgres')
+describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, { timeout: 60_000 }, () => {
+  it('does not reject a command for the last id of an earlier batch', async () => {
+    const shop = await start('postgres', tables('serial'))
+    await shop.alone(running(addCart('a')))
+    const peek: Step = async (_, { databases: { database } }) => {
+      await database.sql`select 1`
+      return reject(`saw-${await firstValue(database, 'select lastval()')}`)
+    }
+    expect(await shop.alone(peek)).toEqual([expect.stringMatching(/lastval is not yet defined/)])
+  })
+
+  it('notices a new function that reads the last id', async () => {
+    const shop = await start('postgres', tables('serial'))
+    await shop.alone(running(addCart('a')))
+    await shop.runExternal("create function peek() returns bigint language sql as 'select lastval()'")
+    expect(await shop.alone(running('select peek()'))).toEqual([expect.stringMatching(/lastval is not yet defined/)])
+  })
+
+  it('keeps the cached numbers of a sequence while nothing reads the last id', async () => {
+    const shop = await start('postgres', `${tables('serial')}; alter sequence cart_id_seq cache 100`)
+    expect(await shop.alone(...['a', 'b', 'c'].map((name) => running(`${addCart(name)} returning id`)))).toEqual([1, 2, 3])
+  })
+
+  it("gives a query no last id from the user's pool", async () => {
+    let url = ''
+    await openDatabase('postgres', tables('serial'), 'shop', async (given) => (url = given))
+    const pool = new pg.Pool({ connectionString: url, max: 1 })
+    afterTest(() => pool.end())
+    const { reader } = await connect(postgres('shop', { pool }))
+    await pool.query(addCart('a'))
+    await expect(reader.sql`select lastval()`).rejects.toThrow(/lastval is not yet defined/)
+  })
+})
+
+const collecting = {
+  postgres: `create function collect() returns bigint language plpgsql as $$ begin create temp table if not exists seen (n int);
+    insert into seen values (1); return (select count(*) from seen); end $$`,
+  mariadb: `create function collect() returns int begin create temporary table if not exists seen (n int);
+    insert into seen values (1); return (select count(*) from seen); end`,
+}
+
+it.for([
+  ['postgres', false],
+  ['postgres', true],
+  ['mariadb', false],
+] as const)("keeps a temporary table from later batches on %s, with the user's pool: %s", async ([engine, isOwnPool], context) => {
+  // MySQL refuses temporary tables in an XA transaction.
+  context.skip(serverMissing(engine) !== null, serverMissing(engine) ?? '')
+  context.skip(engine === 'mariadb' && onlyOn('MariaDB') !== '', 'only on MariaDB')
+  const shop = await start(engine, `${tables('int')}; ${collecting[engine]}`, isOwnPool)
+  const collect = running('select collect()')
+  expect([...(await shop.alone(collect, collect, collect)), ...(await shop.alone(collect))]).toEqual([1, 1, 1, 1])
+})
+
+describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeout: 60_000 }, () => {
+  it.each(['select found_rows()', 'select last_insert_id()', 'select row_count()', 'show warnings'])(
+    'refuses in a query: %s',
+    async (sql) => {
+      const { reader } = await connect((await openDatabase('mariadb', tables('int'))).handle)
+      await expect(firstValue(reader, sql)).rejects.toMatchObject({ code: 'statement-refused' })
+    },
+  )
+
+  it('refuses the last number of a sequence until the command has taken one', async (context) => {
+    context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
+    const shop = await start('mariadb', `${tables('int')}; create sequence ticket; create sequence other`)
+    const refused = expect.stringMatching(/^statement-refused: .*ticket/)
+    expect(
+      await shop.alone(
+        running('select nextval(ticket)', 'select previous value for `ticket`'),
+        running('select lastval(ticket)'),
+        running('select next value for other', 'select lastval(ticket)'),
+        running('select next value for ticket, lastval(ticket)'),
+      ),
+    ).toEqual([1, refused, refused, 2])
+  })
+})
