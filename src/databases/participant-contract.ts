@@ -332,6 +332,11 @@ export interface ConnectOptions {
   readonly app?: string | undefined
   /** The PostgreSQL schema of a partition's home. It replaces the schema of Headrace's own tables. */
   readonly homeSchema?: string | undefined
+  /**
+   * True if other partitions rely on the row locks of `tables`. Under 'repeatable read', a lock protects no later read, so
+   * PostgreSQL then uses 'serializable'.
+   */
+  readonly sharesLocks?: boolean | undefined
 }
 
 /** The handle of a database that can take part in global transactions. Its `connect` method creates the participant. */

@@ -110,7 +110,7 @@ export class Loop {
       hasQueue: queues.commands !== null || queues.log !== null,
       log: queues.log,
       violations: new ConstraintViolations(definition.partition !== undefined),
-      schemas: new TableSchemas(definition.databases, (definition.partition?.count ?? 1) > 1),
+      schemas: new TableSchemas(definition.databases),
       costs: new CostAccounting((costs) => dependencies.costHistory.add(costs)),
       retriesExhaustedAt: new Map(),
       stopped: this.#lifetime.signal,

@@ -1,6 +1,7 @@
 /** Derives the part of an app that one partition runs. To the owner, that part is an ordinary app with its own home. */
 import { basename, dirname, join } from 'node:path'
 import type { Definition } from '../app/definition.ts'
+import { sharesTables } from '../app/partitioning.ts'
 import { partitionOfValue } from '../app/routing.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
@@ -26,9 +27,11 @@ export function locationOf({ dataDir, databases }: Location, index: number | und
 export function definitionOf(app: Definition, appDataDir: string, partition: Partition): { definition: Definition; dataDir: string } {
   const { index, count, schema: homeSchema } = partition
   const { dataDir, databases } = locationOf({ dataDir: appDataDir, databases: app.databases }, index)
+  const sharesLocks =
+    count > 1 && sharesTables(app.databases) && [...app.commands.values()].some(({ options }) => options.tables !== undefined)
   const withHome = (handle: DatabaseHandle): ParticipantHandle => ({
     ...handle,
-    connect: (options?: ConnectOptions) => (handle as ParticipantHandle).connect({ ...options, homeSchema }),
+    connect: (options?: ConnectOptions) => (handle as ParticipantHandle).connect({ ...options, homeSchema, sharesLocks }),
   })
   const { linkPort, stopTimeoutMs } = app.options
   const definition: Definition = {

@@ -48,7 +48,7 @@ import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
 import type { TriggerSummary } from './scopes/trigger-summary.ts'
-import { hasWrittenPart, temporaryTablesGuard, temporaryTablesQuery, dropTemporaryTables } from './scopes/written-tables.ts'
+import { hasWrittenPart, temporaryTablesGuard } from './scopes/written-tables.ts'
 import {
   restoreZoneSql,
   sessionSettingsSql,
@@ -86,6 +86,8 @@ export interface BranchContext {
   readonly isShared: boolean
   /** The settings that other clients have made in a shared session. */
   readonly sharedSettings: readonly Setting[]
+  /** True if the user's pool has given the session temporary tables. */
+  readonly keepsTemporaryTables: boolean
   readonly triggers: TriggerSummary
   /**
    * Above READ COMMITTED, the transaction's snapshot hides a migration that has committed since. So another connection
@@ -134,8 +136,8 @@ export class PostgresBranch implements Branch {
   #pipelined: PipelinedCalls | null = null
   /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
-  /** Keeps the temporary tables of a home's transaction from the next one. */
-  #temporaryTablesPart: PipelineStatement
+  #finalChecks: readonly PipelineStatement[] = []
+  readonly #keepsTemporaryTables: boolean
   readonly #scope: CommandScope
   readonly #triggers: TriggerSummary
   readonly #catalogConnections: Connections | null
@@ -156,8 +158,7 @@ export class PostgresBranch implements Branch {
     this.#signal = start.signal
     this.#beforePrepare = beforePrepare
     this.#triggers = context.triggers
-    // A user's pool may create temporary tables in each new session, so its connection is replaced instead.
-    this.#temporaryTablesPart = isShared && !connection.serverInfo.pooled ? temporaryTablesQuery : dropTemporaryTables
+    this.#keepsTemporaryTables = context.keepsTemporaryTables
     this.#catalogConnections = context.catalogConnections
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
@@ -340,9 +341,14 @@ export class PostgresBranch implements Branch {
     }
   }
 
+  /** Drops the temporary tables that earlier transactions have left. Call it before the first statement. */
+  dropTemporaryTables(): void {
+    if (!this.#keepsTemporaryTables) this.deferStatements([cachedPart('discard temp')])
+  }
+
   /** Makes the commit fail if the transaction has written a temporary table. PREPARE TRANSACTION always refuses those. */
   refuseTemporaryTables(): void {
-    this.#temporaryTablesPart = temporaryTablesGuard
+    this.#finalChecks = [temporaryTablesGuard]
   }
 
   async savepoint(): Promise<void> {
@@ -426,14 +432,7 @@ export class PostgresBranch implements Branch {
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
       const opening = this.#takePreamble()
-      const preamble = [
-        ...opening,
-        ...(pipelined?.parts ?? []),
-        ...lastScope,
-        ...guards,
-        ...(isHome ? [this.#temporaryTablesPart] : []),
-        syncCommitPart,
-      ]
+      const preamble = [...opening, ...(pipelined?.parts ?? []), ...lastScope, ...guards, ...this.#finalChecks, syncCommitPart]
       const results = await this.#sendMessage([...preamble, ...qualified], action)
       const command = results.at(-1)?.command
       // In a failed transaction, COMMIT and PREPARE TRANSACTION both return without an error, but with the command tag ROLLBACK.
@@ -443,8 +442,7 @@ export class PostgresBranch implements Branch {
           `PostgreSQL '${this.participant}' answered ${action.toUpperCase()} with ${command}, so nothing was stored.`,
         )
       this.#state = end
-      if (results[preamble.length - 2]?.rows[0]?.['has_temporary'] === true && isHome) connection.destroy()
-      else connection.release()
+      connection.release()
       pipelined?.resolve(results.slice(opening.length))
       return results.slice(preamble.length)
     } catch (error) {

@@ -44,7 +44,8 @@ async function refuseShards(name: string): Promise<never> {
 
 async function connect(name: string, resolved: ResolvedOptions, connectOptions: ConnectOptions): Promise<Participant> {
   const { branchesMax, idleMsMin = 0, app, homeSchema = resolved.headraceSchema } = connectOptions
-  const options = { ...resolved, app, headraceSchema: homeSchema, idleTimeoutMs: Math.max(resolved.idleTimeoutMs, idleMsMin) }
+  const isolation = resolved.isolation === 'repeatable read' && connectOptions.sharesLocks === true ? 'serializable' : resolved.isolation
+  const options = { ...resolved, app, isolation, headraceSchema: homeSchema, idleTimeoutMs: Math.max(resolved.idleTimeoutMs, idleMsMin) }
   const { settings, pool, poolMax, readersMax, connectTimeoutMs, statementTimeoutMs, pipeline } = options
   const common = { name, connectTimeoutMs, types: columnTypes, statementsMax: options.preparedStatementsMax }
   const needsCatalogConnection = options.isolation !== 'read committed'

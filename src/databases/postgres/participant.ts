@@ -54,7 +54,7 @@ import { PreparedBranches } from './prepared-branches.ts'
 import type { SnapshotSource } from '../snapshot-contract.ts'
 import { readerOf } from '../sql/database-method-calls.ts'
 import { postgresReader } from './query-reader.ts'
-import { type Setting, sharedSessionSettings } from './scopes/restore-settings.ts'
+import { type SharedSession, sharedSessionOf } from './scopes/restore-settings.ts'
 import { TriggerSummary } from './scopes/trigger-summary.ts'
 import { mentionsAddedTable, upgradeProblem, upgradeRemedy } from './system-tables/upgrade.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
@@ -139,6 +139,7 @@ export class PostgresParticipant implements Participant {
       connections: readers ?? branches,
       catalog: this.#catalog,
       methods: this.#methods,
+      triggers: this.#triggers,
       statementTimeoutMs: options.statementTimeoutMs,
     })
     this.reader = reader
@@ -166,9 +167,9 @@ export class PostgresParticipant implements Participant {
     const connection = await this.#branches.acquireForBranch(start.signal)
     this.#preparedMax = connection.serverInfo.preparedMax
     const isShared = !this.#branches.pool.isOwn || connection.serverInfo.pooled
-    let sharedSettings: readonly Setting[] = []
+    let session: SharedSession | undefined
     try {
-      if (isShared) sharedSettings = await sharedSessionSettings(connection, this.#callDeadlineMs)
+      if (isShared) session = await sharedSessionOf(connection, this.#callDeadlineMs)
       if (!this.#isVerified || !this.systemSchema.isResolved) await this.#verifyVersion(connection)
       if (this.systemSchema.isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
       // The signal may have been aborted during the calls above.
@@ -192,7 +193,8 @@ export class PostgresParticipant implements Participant {
       idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       setsSessionTimeouts,
       isShared,
-      sharedSettings,
+      sharedSettings: session?.settings ?? [],
+      keepsTemporaryTables: session?.hasTemporaryTables === true,
       triggers: this.#triggers,
       catalogConnections: this.#catalogConnections,
       beforePrepare: () => {

@@ -20,10 +20,11 @@ import { transactionSettings } from './session-settings.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
 import { PostgresSnapshot } from './query-snapshot.ts'
-import { discardLastIds, mentionsLastId } from './scopes/last-ids.ts'
+import { callsLastId, discardLastIds } from './scopes/last-ids.ts'
 import { catalogFor, nameResolutionOf, nameResolutionQuery } from './scopes/name-resolution.ts'
 import { QueryScope, type QueryScopeContext, type ScopedResult } from './scopes/query-scope.ts'
 import { SettingFunctions } from './scopes/setting-functions.ts'
+import type { TriggerSummary } from './scopes/trigger-summary.ts'
 import { uncachedPart } from './system-tables/statements.ts'
 
 export interface ReaderContext {
@@ -32,6 +33,7 @@ export interface ReaderContext {
   readonly connections: Connections
   readonly catalog: TableMetadataCache
   readonly methods: DatabaseMethods
+  readonly triggers: TriggerSummary
   readonly statementTimeoutMs: number
 }
 
@@ -45,17 +47,17 @@ type ScopedRead = Parameters<QueryScopeContext['readWith']>
 
 const rollback: PipelineStatement = { ...uncachedPart('rollback'), isAuxiliary: true }
 
-export function postgresReader({ name, connections, catalog, methods, statementTimeoutMs }: ReaderContext): PostgresReader {
+export function postgresReader({ name, connections, catalog, methods, triggers, statementTimeoutMs }: ReaderContext): PostgresReader {
   const deadlineMs = statementTimeoutMs + deadlineGraceMs
   const sharedSettings = [`set local statement_timeout = ${statementTimeoutMs}`, ...transactionSettings]
   const isShared = (connection: PostgresConnection): boolean => !connections.pool.isOwn || connection.serverInfo.pooled
-  const settingsFor = (connection: PostgresConnection): readonly string[] => (isShared(connection) ? sharedSettings : [])
-  const beginOn = (connection: PostgresConnection, call: MethodCall): PipelineStatement[] => [
-    ...['begin read only', ...settingsFor(connection)].map(uncachedPart),
-    ...(call.method === 'sql' && mentionsLastId(call.parts) ? [discardLastIds] : []),
-  ]
+  const settingsFor = (connection: PostgresConnection): readonly string[] =>
+    isShared(connection) ? [...sharedSettings, ...(triggers.facts.readsLastId ? [discardLastIds.text] : [])] : []
+  const beginOn = (connection: PostgresConnection): PipelineStatement[] => ['begin read only', ...settingsFor(connection)].map(uncachedPart)
 
   async function statementOf(call: MethodCall, cache: TableMetadataCache, connection: PostgresConnection): Promise<Statement> {
+    if (call.method === 'sql' && isShared(connection) && callsLastId(call.parts))
+      throw new HeadraceError('statement-refused', `A query generates no id, so it cannot use currval or lastval on '${name}'.`)
     if (call.method === 'sql') return methods.sql(call)
     const columns = 'column' in call ? [call.column] : []
     return methods.statement(call, await cache.get(methods.names.table(call.table), columns, connection, deadlineMs))
@@ -73,7 +75,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
     const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalog, connection)
     const statement = { text, values, cacheable: false, rows, inOriginalZone }
-    const results = await connection.read([...beginOn(connection, call), statement, rollback], 'read', deadlineMs)
+    const results = await connection.read([...beginOn(connection), statement, rollback], 'read', deadlineMs)
     return results === null ? null : read(results.at(-2) ?? noResult)
   }
 
@@ -95,7 +97,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
 
   /** Runs one read after the statements of `settings`, in a transaction that is rolled back. Returns null like `send`. */
   async function sendWith(connection: PostgresConnection, ...[settings, call, probe]: ScopedRead): Promise<ScopedResult | null> {
-    const preamble = [...beginOn(connection, call), ...settings.statements]
+    const preamble = [...beginOn(connection), ...settings.statements]
     // The metadata of a table must be read under the settings, so they cannot be in the same message as the statement.
     const isRaw = call.method === 'sql'
     if (!isRaw && (await connection.read(preamble, 'read', deadlineMs)) === null) return null

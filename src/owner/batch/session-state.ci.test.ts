@@ -5,6 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { newGid } from '../../databases/test-support/engines.ts'
 import { onlyOn } from '../../dev-servers/mysql.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
@@ -128,9 +129,40 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     await openDatabase('postgres', tables('serial'), 'shop', async (given) => (url = given))
     const pool = new pg.Pool({ connectionString: url, max: 1 })
     afterTest(() => pool.end())
-    const { reader } = await connect(postgres('shop', { pool }))
-    await pool.query(addCart('a'))
-    await expect(reader.sql`select lastval()`).rejects.toThrow(/lastval is not yet defined/)
+    await pool.query("create function peek() returns bigint language sql as 'select lastval()'")
+    const participant = await connect(postgres('shop', { pool }))
+    const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+    await firstValue(branch.database, addCart('a'))
+    await branch.commit()
+    await expect(participant.reader.sql`select lastval()`).rejects.toMatchObject({ code: 'statement-refused' })
+    await expect(participant.reader.sql`select peek()`).rejects.toThrow(/lastval is not yet defined/)
+  })
+
+  it("gives a cascade's trigger no other command's last id", async () => {
+    const { handle, runExternal } = await openDatabase(
+      'postgres',
+      `${schemas.postgres}; create table parent (id int primary key); create table child (id int references parent on delete cascade);
+        create function note() returns trigger language plpgsql as $$ begin insert into line values ('gone'); return old; end $$;
+        create trigger note after delete on child for each row execute function note();
+        insert into parent values (1); insert into child values (1)`,
+    )
+    const shop = await startSteps({ cart: table(handle, 'cart'), parent: table<{ id: number }>(handle, 'parent').key('id') })
+    await shop.batch(
+      ({ cart }) => cart.insert({ name: 'a' }),
+      ({ parent }) => parent.delete(1),
+    )
+    expect(await runExternal('select n from line')).toEqual([{ n: 0 }])
+  })
+
+  it("keeps the temporary tables that the user's pool has created", async () => {
+    let url = ''
+    await openDatabase('postgres', tables('int'), 'shop', async (given) => (url = given))
+    const pool = new pg.Pool({ connectionString: url })
+    pool.on('connect', (client) => void client.query('create temp table rate as select 7 as n'))
+    afterTest(() => pool.end())
+    const home = postgres('shop', { pool })
+    const shop = await startSteps({ cart: table(home, 'cart') }, { home })
+    expect(await shop.alone(running('select n from rate'))).toEqual([7])
   })
 })
 
@@ -172,8 +204,25 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
         running('select nextval(ticket)', 'select previous value for `ticket`'),
         running('select lastval(ticket)'),
         running('select next value for other', 'select lastval(ticket)'),
+        running('select nextval(ticket) from cart', 'select lastval(ticket)'),
         running('select next value for ticket, lastval(ticket)'),
       ),
-    ).toEqual([1, refused, refused, 2])
+    ).toEqual([1, refused, refused, refused, 2])
+  })
+
+  it.for([
+    'create trigger link before insert on line for each row set new.n = lastval(ticket)',
+    'alter table line modify n int default (previous value for ticket)',
+  ])("gives no other command's last number to: %s", async (sql, context) => {
+    context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
+    const shop = await start('mariadb', `create sequence ticket; ${tables('int default (nextval(ticket))')}; ${sql}`)
+    const both: Step = ({ cart, line }) => cart.insert({ name: 'own' }) ?? line.insert({ name: 'own' })
+    await shop.batch(
+      ({ cart }) => cart.insert({ name: 'a' }),
+      ({ line }) => line.insert({ name: 'a' }),
+      both,
+    )
+    await shop.batch(({ line }) => line.insert({ name: 'b' }))
+    expect(await shop.runExternal('select name from line where n is not null')).toEqual([{ name: 'own' }])
   })
 })

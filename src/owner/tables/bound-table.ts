@@ -16,13 +16,8 @@ export interface BoundTable {
   readonly isWritable: boolean
   /** True if the database itself keeps a transaction from missing or overwriting the rows that another transaction inserts. */
   readonly isSerializable: boolean
-  /**
-   * Set if reads come from the batch's snapshot. It is 'shared' if other partitions write too, and the database does not
-   * notice that they have changed what was read. See `snapshot-check.ts`.
-   */
-  readonly snapshot: 'own' | 'shared' | null
-  /** True if any of the tables that are used together has a `snapshot`. */
-  needsSnapshotCheck: boolean
+  /** True if reads come from the batch's snapshot. See `snapshot-check.ts`. */
+  readonly readsSnapshot: boolean
   /** True if a handler may rely on a lock in one database when it uses another. See `locks-across-databases.ts`. */
   spansDatabases: boolean
   /** The columns that the database may set in any write. */

@@ -3,7 +3,6 @@
  * of a table with the same key columns share one `BoundTable`, and therefore one row cache.
  */
 import type { AnyCommand } from '../../app/command.ts'
-import { sharesTables } from '../../app/partitioning.ts'
 import type { Database, Row } from '../../databases/contract.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
 import { type ColumnSchema, type ForeignKey, type Predicted, type TableSchema, unknown } from '../../databases/table-contract.ts'
@@ -75,9 +74,7 @@ export class BoundTables {
         bindings.set(command, error)
       }
     }
-    const bound = bind([...described.values()], schemas.hasPartitions)
-    const tables = [...new Set(bound.values())]
-    if (tables.some(({ snapshot }) => snapshot !== null)) for (const table of tables) table.needsSnapshotCheck = true
+    const bound = bind([...described.values()])
     for (const command of commands) {
       if (bindings.has(command)) continue
       const named = Object.entries(command.options.tables ?? {})
@@ -85,7 +82,7 @@ export class BoundTables {
       bindings.set(command, own)
       markIfSpanning(own.map(({ table }) => table))
     }
-    return new BoundTables(tables, bindings)
+    return new BoundTables([...new Set(bound.values())], bindings)
   }
 
   /** Throws 'table-invalid' if the command has a misdeclared table. */
@@ -126,7 +123,7 @@ interface DescribedTable extends Pick<BoundTable, 'database' | 'catalog' | 'sche
   readonly declared: DeclaredTable
 }
 
-function bind(described: readonly DescribedTable[], hasPartitions: boolean): Map<DeclaredTable, BoundTable> {
+function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTable> {
   const bound = new Map<DeclaredTable, BoundTable>()
   for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
     const tables: BoundTable[] = []
@@ -146,7 +143,7 @@ function bind(described: readonly DescribedTable[], hasPartitions: boolean): Map
       const keyOf = ({ declared: { keyColumns } }: DescribedTable): readonly string[] => (keyColumns.length > 0 ? keyColumns : anyKey)
       const byKey = groupBy(ofTable, (each) => `${locks(each)} ${keyOf(each)}`)
       for (const same of byKey.values()) {
-        const table = boundTable(same, keyOf(same[0]), locks(same[0]), hasPartitions)
+        const table = boundTable(same, keyOf(same[0]), locks(same[0]))
         const { name, cascades } = table.schema
         if (byKey.size > 1 || ofDatabase.some(({ schema }) => sharesRows(schema, table.schema)))
           table.anyWriteFallback ??= { reason: 'two-keys', table: name, detail: null }
@@ -174,17 +171,10 @@ const mayCascadeFromIndex = ({ updatedBy, parentColumns }: ForeignKey, described
 const sharesRows = (a: TableSchema, b: TableSchema): boolean =>
   a.descendants?.includes(b.identity) === true || b.descendants?.includes(a.identity) === true
 
-function boundTable(
-  same: readonly [DescribedTable, ...DescribedTable[]],
-  key: readonly string[],
-  isWritable: boolean,
-  hasPartitions: boolean,
-): BoundTable {
+function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: readonly string[], isWritable: boolean): BoundTable {
   const [{ declared, database, catalog, schema, insertTimes }] = same
   const { engine, options } = declared.database
-  const isolation = options['isolation'] ?? 'read committed'
-  const isShared = hasPartitions && sharesTables([declared.database])
-  const snapshot = isolation === 'read committed' ? null : isolation === 'repeatable read' && isShared ? 'shared' : 'own'
+  const readsSnapshot = (options['isolation'] ?? 'read committed') !== 'read committed'
   const writers = same.map(({ declared }) => declared.options).filter(({ readOnly }) => readOnly !== true)
   const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
   for (const { name, isComputed } of schema.columns.values()) if (isComputed) computed.push(name)
@@ -202,9 +192,8 @@ function boundTable(
     schema,
     key,
     isWritable,
-    isSerializable: engine === 'sqlite' || snapshot !== null,
-    snapshot,
-    needsSnapshotCheck: false,
+    isSerializable: engine === 'sqlite' || readsSnapshot,
+    readsSnapshot,
     spansDatabases: false,
     computed,
     anyWriteFallback,

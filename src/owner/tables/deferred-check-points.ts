@@ -16,7 +16,7 @@ import { parentKeyOf, suppliedParentId } from './write-buffer.ts'
 /** A trigger or a cascade may write any table, and a constraint trigger may read any table. */
 const isOpaque = ({ shape }: Write): boolean =>
   shape.sideEffectFallback !== null || shape.table.schema.deferred === 'triggers' || shape.table.schema.changesSettings === true
-const mayReadLastId = ({ shape }: Write): boolean => shape.sideEffectFallback !== null && shape.table.schema.sideEffects !== null
+const mayReadLastId = ({ shape }: Write): boolean => shape.sideEffectFallback !== null
 const changesKeys = ({ shape }: Write): boolean => shape.table.schema.deferred === 'keys' && (shape.createsRows || shape.isRelated)
 
 export class DeferredCheckPoints {

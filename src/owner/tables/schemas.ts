@@ -14,7 +14,6 @@ import { InsertTimes } from './insert-times.ts'
 export type DeclaredTable = Tables[string]
 
 export class TableSchemas {
-  readonly hasPartitions: boolean
   readonly #handles: ReadonlyMap<string, CatalogHandle>
   readonly #cache = new Map<DeclaredTable, TableSchema>()
   readonly #insertTimes = new Map<string, InsertTimes>()
@@ -23,8 +22,7 @@ export class TableSchemas {
    * Tables are resolved against the handles in `databases`, because a test app replaces the database handles that the
    * tables were declared with.
    */
-  constructor(databases: readonly DatabaseHandle[], hasPartitions = false) {
-    this.hasPartitions = hasPartitions
+  constructor(databases: readonly DatabaseHandle[]) {
     this.#handles = new Map(databases.map((handle) => [handle.name, handle]))
   }
 

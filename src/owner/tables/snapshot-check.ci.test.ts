@@ -1,12 +1,14 @@
-/** Tests that a handler is refused if it relies on a lock that PostgreSQL's snapshot may precede. */
+/** Tests that a lock which PostgreSQL's snapshot may precede still protects a handler, or that the handler is refused. */
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { partitionOfValue } from '../../app/routing.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { accept, command, defineApp, type Row, table } from '../../index.ts'
+import { deferred } from '../../std/async/deferred.ts'
 
 const missing = serverMissing('postgres')
 const rooms = 'create table if not exists room (id int not null primary key, n int); insert into room values (1, 0) on conflict do nothing'
@@ -55,36 +57,43 @@ describe.skipIf(missing !== null)(`above read committed${skipSuffix(missing)}`, 
       expect(await run(...exposed, ...safe)).toEqual([...exposed.map(() => result), ...safe.map(() => null)])
   })
 
-  it.each([
-    ['repeatable read', true, 'failed'],
-    ['repeatable read', false, 'committed'],
-    ['serializable', true, 'committed'],
-  ] as const)('at %s, with partitions: %s, a handler that does not update the parent has %s', async (isolation, hasPartitions, status) => {
-    const { shop } = await openShop(isolation)
+  it('does not count a readOnly row as a lock because another command of the batch writes its table', async () => {
+    const { shop } = await openShop('serializable')
+    const { handle } = await openDatabase('postgres', rooms, 'hotel')
+    const common = { input: z.null(), key: () => 'all' }
+    const change = command('change', { ...common, tables: { rooms: table<Row>(handle, 'room').key('id') }, run: () => accept() })
+    const look = command('look', {
+      ...common,
+      tables: { rooms: table<Row>(handle, 'room', { readOnly: true }).key('id'), bookings: table<Row>(shop, 'booking').key('id') },
+      run: async ({ tables: { rooms, bookings } }) => accept((await rooms.get(1 as never)) && (await bookings.find({ room: 1 })).length),
+    })
+    const app = await startForTest(defineApp({ name: 'hotel', commands: [change, look], dataDir: temporaryFolder() }))
+    expect(await Promise.all([app.submit(change, null), app.submit(look, null)])).toMatchObject([{ status: 'committed' }, { result: 1 }])
+  })
+
+  it('lets only one of two partitions book under the lock of a parent at repeatable read', async () => {
+    const { shop, runExternal } = await openShop('repeatable read')
+    const [started, haveStarted] = [new Set(), deferred<void>()]
     const book = command('book', {
-      input: z.object({ id: z.int(), writes: z.array(z.string()) }),
+      input: z.object({ id: z.int() }),
       key: ({ id }) => id,
       tables: { rooms: table<Row>(shop, 'room').key('id'), bookings: table<Row>(shop, 'booking').key('id') },
-      async run({ input: { id, writes }, tables: { rooms, bookings } }) {
+      async run({ input: { id }, tables: { rooms, bookings } }) {
+        // Both partitions take their snapshots before one of them gets the lock.
+        await bookings.get(99 as never)
+        if (started.add(id).size === 2) haveStarted.resolve()
+        await haveStarted.promise
         await rooms.get(1 as never)
-        await bookings.find({ room: 1 })
-        if (writes.includes('booking')) bookings.insert({ id, room: 1 })
-        if (writes.includes('room')) rooms.update(1 as never, { n: id })
+        if ((await bookings.find({ room: 2 })).length === 0) bookings.insert({ id, room: 2 })
         return accept()
       },
     })
-    const app = await startForTest(
-      defineApp({
-        name: 'hotel',
-        home: shop,
-        commands: [book],
-        dataDir: temporaryFolder(),
-        ...(hasPartitions && { partitions: 2, partitionBy: 'id' }),
-      }),
+    const options = { partitions: 2, partitionBy: 'id', handlerTimeoutMs: 10_000 }
+    const app = await startForTest(defineApp({ name: 'hotel', home: shop, commands: [book], dataDir: temporaryFolder(), ...options }))
+    const ids = [0, 1].map(
+      (partition) => Array.from({ length: 50 }, (_, n) => n + 2).find((id) => partitionOfValue(String(id), 2) === partition) as number,
     )
-    const statuses = []
-    for (const [id, writes] of [['booking'], ['booking', 'room'], []].entries())
-      statuses.push((await app.submit(book, { id: id + 2, writes })).status)
-    expect(statuses).toEqual([status, 'committed', 'committed'])
+    expect(await Promise.all(ids.map((id) => app.submit(book, { id })))).toMatchObject([{ status: 'committed' }, { status: 'committed' }])
+    expect(await runExternal('select from booking where room = 2')).toHaveLength(1)
   })
 })

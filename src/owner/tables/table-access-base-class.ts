@@ -11,7 +11,7 @@ import { isThenable } from '../../std/async/thenable.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { MissingRows } from './missing-rows.ts'
 import type { Write } from './row-writes.ts'
-import { SnapshotCheck } from './snapshot-check.ts'
+import type { SnapshotCheck } from './snapshot-check.ts'
 
 /** The limits on reads, writes and found rows in one execution of a handler. They stop a handler that is in an endless loop. */
 const readsMax = 10_000
@@ -27,13 +27,13 @@ export interface ReadCall {
 
 export abstract class TableAccess {
   isOver = false
+  snapshotCheck: SnapshotCheck | null = null
   /** How many table writes the command's handler has made so far. A write is counted when it is passed to the `accept` method. */
   protected writeCount = 0
   #hasReturned = false
   #reads = 0
   #writes = 0
   #foundRows = 0
-  #snapshotCheck: SnapshotCheck | null = null
   protected readonly missingRows: MissingRows
 
   constructor(missingRows: MissingRows) {
@@ -74,7 +74,7 @@ export abstract class TableAccess {
       if (this.#hasReturned) warnOfLateUse(`${requested.shape.method}() on the table '${requested.shape.table.schema.name}' was ignored`)
       return
     }
-    const refusal = this.#checkOf(requested.shape.table)?.recordWrite(requested)
+    const refusal = this.snapshotCheck?.recordWrite(requested)
     if (refusal) return this.fail(refusal)
     const write = this.missingRows.protect(requested, this.writeCount)
     if (write === null) return
@@ -84,13 +84,12 @@ export abstract class TableAccess {
 
   /** Called with the result of each table read. The counts of writes and of locks are those from the start of the read. */
   protected recordResult(read: ReadCall, writeCount: number, lockCount: number, result: unknown): void {
-    const { kind, table } = read
-    const check = kind === 'id' ? null : this.#checkOf(table)
-    const refusal = check?.recordRead(table, kind === 'get' ? read.where : null, [result ?? []].flat() as Row[], [
-      lockCount,
-      this.missingRows.lockCount,
-    ])
-    if (refusal) this.fail(refusal)
+    const { kind, table, where } = read
+    if (this.snapshotCheck !== null && kind !== 'id') {
+      const rows = [result ?? []].flat() as Row[]
+      const refusal = this.snapshotCheck.recordRead(table, kind === 'get' ? where : null, rows, lockCount, this.missingRows.lockCount)
+      if (refusal !== null) this.fail(refusal)
+    }
     if (kind === 'find') {
       const { length } = result as Row[]
       this.#foundRows += length
@@ -117,11 +116,6 @@ export abstract class TableAccess {
     if (isWrite || this.#reads > 2 * readsMax) throw error
   }
 
-  #checkOf({ needsSnapshotCheck }: BoundTable): SnapshotCheck | null {
-    if (needsSnapshotCheck) this.#snapshotCheck ??= new SnapshotCheck()
-    return this.#snapshotCheck
-  }
-
   #return(result: unknown): void {
     if (this.isOver) return
     if (this.hasPendingReads) {
@@ -129,8 +123,6 @@ export abstract class TableAccess {
       this.fail(new HeadraceError('table-misused', message))
       return
     }
-    const refusal = this.writeCount > 0 && this.#snapshotCheck?.finish()
-    if (refusal) return this.fail(refusal)
     this.isOver = true
     this.#hasReturned = true
     this.ended(result, false)

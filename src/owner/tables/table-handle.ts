@@ -13,6 +13,7 @@ import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
 import { shapeOf, type WriteMethod } from './row-writes.ts'
+import { SnapshotCheck } from './snapshot-check.ts'
 
 /** The maximum number of rows that one `find` may match. */
 export const findRowsMax = 10_000
@@ -40,6 +41,7 @@ export interface TableReader<T> {
 
 /** Creates the `tables` object for one execution of a handler. */
 export function tablesOf(bindings: readonly Binding[], access: TableAccess): object {
+  access.snapshotCheck = SnapshotCheck.forTables(bindings)
   const handles: Record<string, TableHandle> = {}
   for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, access)
   return handles

@@ -61,8 +61,7 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
       ]),
   ],
   [/^select \(case when pg_my_temp_schema/, () => rowsOf('int4:int', [{ int4: 1 }])],
-  [/^select case when pg_my_temp_schema/, () => rowsOf('has_temporary:bool', [{ has_temporary: false }])],
-  [/^do \$\$ begin if pg_my_temp_schema/, () => ({ tag: 'DO' })],
+  [/^discard temp$/, () => ({ tag: 'DISCARD TEMP' })],
   [/^set constraints all /, () => ({ tag: 'SET CONSTRAINTS' })],
   [/^do \$\$ declare names text/, () => ({ tag: 'DO' })],
   // No other program prepares a transaction, and the app's own branches have ended before a batch begins.

@@ -7,6 +7,19 @@ import { findVariableList, fitsMysqlList } from './variable-list.ts'
 /** How long the description of the stored programs is used before it is read again, in milliseconds. */
 const programsTtlMs = 5_000
 
+const sequenceQuery = "select 1 from information_schema.tables where table_schema = database() and table_type = 'SEQUENCE' limit 1"
+const lastNumberQuery = [
+  ['triggers', 'trigger_schema', 'action_statement'],
+  ['routines', 'routine_schema', 'routine_definition'],
+  ['views', 'table_schema', 'view_definition'],
+  ['columns', 'table_schema', 'column_default'],
+]
+  .map(
+    ([list, schema, body]) =>
+      `select 1 from information_schema.${list} where ${schema} = database() and ${body} rlike '(?i)lastval|currval|previous[[:space:]]+value'`,
+  )
+  .join(' union ')
+
 export interface Programs extends ProgramFilters {
   readonly isMariadb: boolean
   /** The result of `findVariableList`. */
@@ -17,6 +30,8 @@ export interface Programs extends ProgramFilters {
   readonly readOnlyVersion: string
   /** True if there is no list, and a procedure may build the name of a variable at run time. */
   readonly hasDynamicSql: boolean
+  /** True if a program, a view or a default reads the last number of a MariaDB sequence. */
+  readonly readsLastNumber: boolean
   expiresAt: number
 }
 
@@ -30,6 +45,17 @@ export async function readPrograms(query: QueryFunction, isMariadb: boolean): Pr
   const bodies = list === null ? await readProgramBodies(query) : []
   const variables = [...new Set(bodies.flatMap(variablesIn))].sort()
   const hasDynamicSql = bodies.some((body) => /\bexecute\b/i.test(body))
+  const readsLastNumber = isMariadb && (await query(sequenceQuery)).length > 0 && (await query(lastNumberQuery)).length > 0
   const filters = await readProgramFilters(query)
-  return { isMariadb, list, variables, version, readOnlyVersion, hasDynamicSql, ...filters, expiresAt: performance.now() + programsTtlMs }
+  return {
+    isMariadb,
+    list,
+    variables,
+    version,
+    readOnlyVersion,
+    hasDynamicSql,
+    readsLastNumber,
+    ...filters,
+    expiresAt: performance.now() + programsTtlMs,
+  }
 }

@@ -1,7 +1,8 @@
 /**
  * A session remembers its *last results*: the last generated id, the last numbers of MariaDB's sequences, and the row
  * count and warnings of the last statement. They belong to one scope (see `session-variables.ts`), so they are cleared
- * for the next one. The numbers of sequences cannot be cleared, so a scope may read only those that it has taken.
+ * for the next one. The numbers of sequences cannot be cleared, so a statement may read only those that its scope is certain to have
+ * taken. If a stored program reads them, no session serves a second scope.
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
@@ -27,6 +28,8 @@ const sequenceCall = new RegExp(
   String.raw`(?<![\w$.])(?:(next|last)val\s*\(|(next|previous)\s+value\s+for)\s*(?:${name}\s*\.\s*)?(${name})`,
   'gi',
 )
+/** Matches a statement that may skip one of its expressions. */
+const isConditional = /\b(?:from|where|having|limit|update|case|when|if|ifnull|nvl2?|coalesce|decode|elt|and|or|explain)\b|&&|\|\|/i
 const sequencesByScope = new WeakMap<object, Set<string>>()
 
 /** Throws 'statement-refused' if a statement reads the last number of a sequence from which its scope has taken none. */
@@ -34,11 +37,12 @@ export function refuseEarlierNumbers(words: string, scope: object, database: str
   for (const [, short, long, quoted = ''] of words.matchAll(sequenceCall)) {
     const sequence = quoted.replaceAll('`', '')
     const taken = sequencesByScope.get(scope) ?? new Set()
-    if (/next/i.test(`${short ?? long}`)) sequencesByScope.set(scope, taken.add(sequence))
-    else if (!taken.has(sequence))
+    const isNext = /next/i.test(`${short ?? long}`)
+    if (isNext && !isConditional.test(words)) sequencesByScope.set(scope, taken.add(sequence))
+    if (!isNext && !taken.has(sequence))
       throw new HeadraceError(
         'statement-refused',
-        `The last number of the sequence ${sequence} on '${database}' may be another command's. Call nextval(${sequence}) first, or use RETURNING.`,
+        `The last number of the sequence ${sequence} on '${database}' may be another command's. Use RETURNING, or first call nextval(${sequence}) in a statement without FROM or a condition.`,
       )
   }
 }

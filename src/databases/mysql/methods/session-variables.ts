@@ -67,13 +67,15 @@ export class SessionVariables {
   #createdTables = ''
   /** The number of listed variables at the last check. Null if a known program may have added some since. */
   #listLength: number | null = null
+  readonly #state: ConnectionState
   readonly #multiStatements: boolean
   /** Maps a variable or a setting to the expression for its original. */
   readonly #originals = new Map<string, string>()
   /** The variables whose originals a session could not save in time. All sessions of a guard share this set. */
   readonly #savedAtStart: Set<string>
 
-  constructor(programs: Programs, multiStatements: boolean, savedAtStart: Set<string>) {
+  constructor(state: ConnectionState, programs: Programs, multiStatements: boolean, savedAtStart: Set<string>) {
+    this.#state = state
     this.#savedAtStart = savedAtStart
     this.#programs = programs
     this.#multiStatements = multiStatements
@@ -94,9 +96,10 @@ export class SessionVariables {
     connection.state.changedSettings.clear()
   }
 
-  /** Returns false if the programs now use other variables, whose originals this session may have lost. */
+  /** Returns false if the programs now use other variables, whose originals this session may have lost, or its last numbers. */
   adopt(programs: Programs): boolean {
     if (programs === this.#programs) return true
+    if (programs.readsLastNumber && !this.#programs.readsLastNumber) return false
     if (programs.list !== this.#programs.list || String(programs.variables) !== String(this.#programs.variables)) return false
     this.#programs = programs
     return true
@@ -125,7 +128,7 @@ export class SessionVariables {
     this.needsCheck = true
     if (mayAssign) [this.assigner, this.#unconfirmed, this.#listLength] = [scope, null, null]
     else if (this.assigner === null) this.#unconfirmed = (this.#unconfirmed ?? scope) === scope ? scope : this
-    this.#isSpoiled ||= mayRunHidden && !this.#canTrace
+    this.#isSpoiled ||= (mayRunHidden && !this.#canTrace) || (this.#programs.readsLastNumber && !this.#state.readOnly)
     this.#needsTraces ||= mayRunHidden
     return mayRunHidden && this.#canTrace
   }
@@ -302,7 +305,7 @@ export class VariableGuard {
       this.#programs = await readPrograms(async (text) => rowsOf((await connection.run(text, options))[0]), this.#isMariadb())
     const known = sessions.get(connection.state)
     if (known !== undefined) return known.adopt(this.#programs)
-    const session = new SessionVariables(this.#programs, this.#multiStatements, this.#savedAtStart)
+    const session = new SessionVariables(connection.state, this.#programs, this.#multiStatements, this.#savedAtStart)
     await session.start(connection, options)
     sessions.set(connection.state, session)
     return true

@@ -13,7 +13,7 @@ import type { MethodCall, TableCall } from '../../sql/database-method-calls.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
 import { hiddenTableCheckSql } from '../catalog/time-defaults.ts'
 import { cachedPart } from '../system-tables/statements.ts'
-import { discardLastIds, mentionsLastId } from './last-ids.ts'
+import { callsLastId, discardLastIds } from './last-ids.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
 import { isLockStatement, isSettingStatement, mayChangeSettings } from './setting-statements.ts'
@@ -179,7 +179,7 @@ export class CommandScope {
   #discardEarlierIds(call: MethodCall, before: ObservedStatement[]): void {
     const { triggers } = this.#context
     if (call.method === 'sql' && (isLockStatement(call.parts) || isDescribeQuery(call.parts[0] ?? ''))) return
-    if (call.method === 'sql' && !isCatalogQuery(call.parts)) triggers.hasReadLastId ||= mentionsLastId(call.parts)
+    if (call.method === 'sql' && !isCatalogQuery(call.parts)) triggers.hasReadLastId ||= callsLastId(call.parts)
     if (this.#hasBegun) return
     this.#hasBegun = true
     this.#hasEarlierIds = !triggers.discardsLastIds

@@ -8,7 +8,7 @@ import { expressionsWhere } from './setting-statements.ts'
 
 export const discardLastIds = cachedPart('discard sequences')
 
-export const mentionsLastId = (parts: readonly string[]): boolean => parts.some((part) => /currval|lastval/i.test(part))
+export const callsLastId = (parts: readonly string[]): boolean => parts.some((part) => /\b(?:currval|lastval)"?\s*\(/i.test(part))
 
 /** The OIDs of `currval` and `lastval`. */
 export const lastIdFunctions = '1575|2559'

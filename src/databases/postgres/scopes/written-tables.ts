@@ -1,6 +1,5 @@
 /** Finds out what a transaction has written, from the locks that it holds. The lock on a dropped table has no row in `pg_class`. */
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
-import { cachedPart } from '../system-tables/statements.ts'
 import { readHasEffectsSql } from './trigger-summary.ts'
 
 const ownLocks = "select from pg_locks left join pg_class c on c.oid = relation where pid = pg_backend_pid() and locktype = 'relation'"
@@ -21,26 +20,12 @@ export const hasWrittenPart: PipelineStatement = {
   rows: true,
 }
 
-const hasWrittenTemporary = `exists (${ownLocks} and ${isWriteLock} and coalesce(relpersistence, 't') = 't')`
-
-/** Returns `has_temporary`, which is true if the transaction has written a temporary table. Its rows may outlast the commit. */
-export const temporaryTablesQuery: PipelineStatement = {
-  text: `select case when pg_my_temp_schema() = 0 then false else ${hasWrittenTemporary} end as has_temporary`,
-  values: [],
-  cacheable: true,
-  rows: true,
-}
-
-/** Drops the temporary tables if the transaction has written one. Deferred triggers may still need them, and run first. */
-export const dropTemporaryTables = cachedPart(`do $$ begin if pg_my_temp_schema() <> 0 then set constraints all immediate;
-  if ${hasWrittenTemporary} then discard temp; end if; end if; end $$`)
-
 /**
  * Fails if the transaction has written a temporary table. Only a commit runs such a table's ON COMMIT action, and the
  * catalog does not show the action. So in a batch, one command's rows would reach the next command.
  */
 export const temporaryTablesGuard: PipelineStatement = {
-  text: `select (case when pg_my_temp_schema() = 0 then '1' when ${hasWrittenTemporary}
+  text: `select (case when pg_my_temp_schema() = 0 then '1' when exists (${ownLocks} and ${isWriteLock} and coalesce(relpersistence, 't') = 't')
     then 'a command that writes a temporary table must commit alone' else '1' end)::int`,
   values: [],
   cacheable: true,
