@@ -101,8 +101,6 @@ export class Connection {
    * pools that allow multiple statements per call.
    */
   pendingBegin: string | null = null
-  /** Like `pendingBegin`, for a statement that follows it. Its result is ignored. */
-  pendingStatement: string | null = null
   readonly client: PoolConnection
   readonly state: ConnectionState
   readonly #host: ConnectionHost
@@ -145,8 +143,7 @@ export class Connection {
    * size of most texts does not have to be computed.
    */
   fits(text: string): boolean {
-    const bytesMax =
-      this.state.packetBytesMax - reservedPacketBytes - (this.pendingBegin?.length ?? 0) - (this.pendingStatement?.length ?? 0)
+    const bytesMax = this.state.packetBytesMax - reservedPacketBytes - (this.pendingBegin?.length ?? 0)
     return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
   }
 
@@ -172,15 +169,14 @@ export class Connection {
       throw tooLargeError(this.state.packetBytesMax, context)
     }
     const { pendingBegin } = this
-    const ahead = [pendingBegin, this.pendingStatement].filter((each) => each !== null)
-    this.pendingBegin = this.pendingStatement = null
+    this.pendingBegin = null
     try {
       const zone = options.inOriginalZone === true ? this.state.originalZone : utcZone
       if (zone !== this.state.zone) await this.#changeZone(zone, options, context)
       if (options.isTraced !== undefined && options.isTraced !== this.state.isTraced) await this.#switchTrace(options, context)
       if (this.#unconfirmedBegin !== null) await this.#confirmBegin(this.#unconfirmedBegin, options, context)
-      if (ahead.length === 0) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
-      return (await this.#runWithTimeout((text === '' ? ahead : [...ahead, text]).join('; '), options, context)).slice(ahead.length)
+      if (pendingBegin === null) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
+      return (await this.#runWithTimeout(text === '' ? pendingBegin : `${pendingBegin}; ${text}`, options, context)).slice(1)
     } catch (error) {
       this.#unconfirmedBegin ??= pendingBegin
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true

@@ -214,10 +214,15 @@ export class MysqlBranch implements Branch {
   }
 
   savepoint(): Promise<void> {
+    const scope = this.#scope
     return this.#enqueue(async (options) => {
       // Refuse a savepoint after a failure, because a rollback to that savepoint would clear the failure without undoing the failed call.
       if (this.#failure !== null) throw this.#failure
-      await this.#connection.run('savepoint headrace_command', options)
+      const variables = variablesOf(this.#connection)
+      // Here the clearing needs no round trip of its own.
+      const clearing = variables.clearingFor(scope)
+      await runAll(this.#connection, [...clearing, 'savepoint headrace_command'], this.#host.multiStatements, options)
+      if (clearing.length > 0) variables.lastScope = null
     })
   }
 
@@ -385,7 +390,7 @@ export class MysqlBranch implements Branch {
   #sendFinal(statements: readonly string[]): Promise<unknown> {
     const { statementTimeoutMs: timeoutMs } = this.#start
     const options = { timeoutMs, own: true, interruptible: false, shape: 'the end of a branch', checkOpen: this.#assertNotEnded }
-    return variablesOf(this.#connection).check(this.#connection, options, statements)
+    return variablesOf(this.#connection).checkAndEnd(this.#connection, options, statements)
   }
 
   #run<T>(options: RunOptions, send: (options: RunOptions) => Promise<T>): Promise<T> {

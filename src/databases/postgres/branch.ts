@@ -86,8 +86,6 @@ export interface BranchContext {
   readonly isShared: boolean
   /** The settings that other clients have made in a shared session. */
   readonly sharedSettings: readonly Setting[]
-  /** True if the user's pool has given the session temporary tables. */
-  readonly keepsTemporaryTables: boolean
   readonly triggers: TriggerSummary
   /**
    * Above READ COMMITTED, the transaction's snapshot hides a migration that has committed since. So another connection
@@ -137,7 +135,6 @@ export class PostgresBranch implements Branch {
   /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
   #finalChecks: readonly PipelineStatement[] = []
-  readonly #keepsTemporaryTables: boolean
   readonly #scope: CommandScope
   readonly #triggers: TriggerSummary
   readonly #catalogConnections: Connections | null
@@ -158,7 +155,6 @@ export class PostgresBranch implements Branch {
     this.#signal = start.signal
     this.#beforePrepare = beforePrepare
     this.#triggers = context.triggers
-    this.#keepsTemporaryTables = context.keepsTemporaryTables
     this.#catalogConnections = context.catalogConnections
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
@@ -341,14 +337,15 @@ export class PostgresBranch implements Branch {
     }
   }
 
-  /** Drops the temporary tables that earlier transactions have left. Call it before the first statement. */
-  dropTemporaryTables(): void {
-    if (!this.#keepsTemporaryTables) this.deferStatements([cachedPart('discard temp')])
-  }
-
-  /** Makes the commit fail if the transaction has written a temporary table. PREPARE TRANSACTION always refuses those. */
-  refuseTemporaryTables(): void {
-    this.#finalChecks = [temporaryTablesGuard]
+  /**
+   * Keeps temporary tables from later commands. The commit drops them, or fails if several commands have shared one.
+   * PREPARE TRANSACTION always refuses them.
+   */
+  endTemporaryTables(isShared: boolean): void {
+    const { hasDeferred, hasImmediate } = this.#triggers.facts
+    // A deferred trigger may use such a table too.
+    const triggers = hasDeferred || hasImmediate ? [cachedPart('set constraints all immediate')] : []
+    this.#finalChecks = [...triggers, isShared ? temporaryTablesGuard : cachedPart('discard temp')]
   }
 
   async savepoint(): Promise<void> {

@@ -54,7 +54,7 @@ import { PreparedBranches } from './prepared-branches.ts'
 import type { SnapshotSource } from '../snapshot-contract.ts'
 import { readerOf } from '../sql/database-method-calls.ts'
 import { postgresReader } from './query-reader.ts'
-import { type SharedSession, sharedSessionOf } from './scopes/restore-settings.ts'
+import { type Setting, sharedSessionSettings } from './scopes/restore-settings.ts'
 import { TriggerSummary } from './scopes/trigger-summary.ts'
 import { mentionsAddedTable, upgradeProblem, upgradeRemedy } from './system-tables/upgrade.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
@@ -167,9 +167,9 @@ export class PostgresParticipant implements Participant {
     const connection = await this.#branches.acquireForBranch(start.signal)
     this.#preparedMax = connection.serverInfo.preparedMax
     const isShared = !this.#branches.pool.isOwn || connection.serverInfo.pooled
-    let session: SharedSession | undefined
+    let sharedSettings: readonly Setting[] = []
     try {
-      if (isShared) session = await sharedSessionOf(connection, this.#callDeadlineMs)
+      if (isShared) sharedSettings = await sharedSessionSettings(connection, this.#callDeadlineMs)
       if (!this.#isVerified || !this.systemSchema.isResolved) await this.#verifyVersion(connection)
       if (this.systemSchema.isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
       // The signal may have been aborted during the calls above.
@@ -193,8 +193,7 @@ export class PostgresParticipant implements Participant {
       idleTimeoutMs: Math.min(idleTimeoutMs, start.idleMsMax ?? idleTimeoutMs),
       setsSessionTimeouts,
       isShared,
-      sharedSettings: session?.settings ?? [],
-      keepsTemporaryTables: session?.hasTemporaryTables === true,
+      sharedSettings,
       triggers: this.#triggers,
       catalogConnections: this.#catalogConnections,
       beforePrepare: () => {

@@ -56,7 +56,7 @@ export function postgresReader({ name, connections, catalog, methods, triggers, 
   const beginOn = (connection: PostgresConnection): PipelineStatement[] => ['begin read only', ...settingsFor(connection)].map(uncachedPart)
 
   async function statementOf(call: MethodCall, cache: TableMetadataCache, connection: PostgresConnection): Promise<Statement> {
-    if (call.method === 'sql' && isShared(connection) && callsLastId(call.parts))
+    if (call.method === 'sql' && isShared(connection) && callsLastId(call.parts.map((part) => part.replace(/'[^']*'/g, "''"))))
       throw new HeadraceError('statement-refused', `A query generates no id, so it cannot use currval or lastval on '${name}'.`)
     if (call.method === 'sql') return methods.sql(call)
     const columns = 'column' in call ? [call.column] : []

@@ -115,7 +115,7 @@ export class PostgresBatch implements DecidingBatch {
     this.#end()
     try {
       if (!this.#waitsForCommit) await this.#failures.check()
-      if (record.isShared === true) this.#dependencies.branch.refuseTemporaryTables()
+      this.#dependencies.branch.endTemporaryTables(record.isShared === true)
       return await this.#dependencies.commit(record, decisions)
     } catch (error) {
       await this.#dependencies.branch.abort()

@@ -276,7 +276,6 @@ export class PostgresHome implements DecidingHome {
       this.#writer.throwIfFailed()
       branch = await this.#writer.begin(rowWaitMs)
       const ownBranch = branch
-      branch.dropTemporaryTables()
       const known = await this.#lookUp(branch, ids, mayDefer)
       this.#lifetime.throwIfClosed()
       this.#batch = new PostgresBatch({

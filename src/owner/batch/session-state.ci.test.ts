@@ -8,6 +8,7 @@ import { type Engine, openDatabase, type Step, startSteps } from '../../../test/
 import { newGid } from '../../databases/test-support/engines.ts'
 import { onlyOn } from '../../dev-servers/mysql.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { kyselyFor } from '../../entries/kysely.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { accept, type DatabaseHandle, type ReadDatabase, reject, table } from '../../index.ts'
@@ -120,7 +121,8 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
   })
 
   it('keeps the cached numbers of a sequence while nothing reads the last id', async () => {
-    const shop = await start('postgres', `${tables('serial')}; alter sequence cart_id_seq cache 100`)
+    const unrelated = "create function unrelated(lastValue int) returns int language sql as 'select lastValue'"
+    const shop = await start('postgres', `${tables('serial')}; alter sequence cart_id_seq cache 100; ${unrelated}`)
     expect(await shop.alone(...['a', 'b', 'c'].map((name) => running(`${addCart(name)} returning id`)))).toEqual([1, 2, 3])
   })
 
@@ -135,6 +137,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     await firstValue(branch.database, addCart('a'))
     await branch.commit()
     await expect(participant.reader.sql`select lastval()`).rejects.toMatchObject({ code: 'statement-refused' })
+    expect(await firstValue(participant.reader, "select 'lastval()' /* not currval() */")).toBe('lastval()')
     await expect(participant.reader.sql`select peek()`).rejects.toThrow(/lastval is not yet defined/)
   })
 
@@ -154,15 +157,16 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await runExternal('select n from line')).toEqual([{ n: 0 }])
   })
 
-  it("keeps the temporary tables that the user's pool has created", async () => {
-    let url = ''
-    await openDatabase('postgres', tables('int'), 'shop', async (given) => (url = given))
-    const pool = new pg.Pool({ connectionString: url })
-    pool.on('connect', (client) => void client.query('create temp table rate as select 7 as n'))
-    afterTest(() => pool.end())
-    const home = postgres('shop', { pool })
-    const shop = await startSteps({ cart: table(home, 'cart') }, { home })
-    expect(await shop.alone(running('select n from rate'))).toEqual([7])
+  it("keeps a deferred trigger's temporary table out of the user's pool", async () => {
+    const shop = await start(
+      'postgres',
+      `${tables('serial')}; create function hide() returns trigger language plpgsql as $$ begin
+          create temp table scratch as select 999 as n; return null; end $$;
+        create constraint trigger hide after insert on cart initially deferred for each row execute function hide()`,
+      true,
+    )
+    await shop.batch(({ cart }) => cart.insert({ name: 'a' }))
+    expect(await shop.runExternal("select from pg_class where relpersistence = 't'")).toEqual([])
   })
 })
 
@@ -194,6 +198,38 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
       await expect(firstValue(reader, sql)).rejects.toMatchObject({ code: 'statement-refused' })
     },
   )
+
+  it("gives an ORM only its own statement's result after another command", async () => {
+    const shop = await start('mariadb', `${tables('int')}; insert into line values ('a', 100)`)
+    const deposit: Step = async (_, { databases: { database } }) => {
+      const db = kyselyFor<{ line: { n: number } }>(shop.handle)(database)
+      const { n } = await db.selectFrom('line').select('n').executeTakeFirstOrThrow()
+      await db
+        .updateTable('line')
+        .set({ n: n + 1 })
+        .execute()
+      return accept(n)
+    }
+    expect(await shop.alone(deposit, deposit, deposit)).toEqual([100, 101, 102])
+  })
+
+  it('notices a new trigger that reads the last number of a new sequence', async (context) => {
+    context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
+    const shop = await start('mariadb', tables('int'))
+    await shop.alone(running('select 1'))
+    await shop.runExternal('create sequence ticket')
+    await shop.alone(running('insert into cart (id) values (nextval(ticket))'))
+    await shop.runExternal('create trigger link before insert on line for each row set new.n = lastval(ticket)')
+    await shop.alone(running("insert into line (name) values ('a')"))
+    expect(await shop.runExternal('select n from line')).toEqual([{ n: null }])
+  })
+
+  it('shares a session if only a name resembles lastval', async (context) => {
+    context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
+    const shop = await start('mariadb', `${tables('int')}; create sequence ticket; create view latest as select 1 as lastValue`)
+    const session = running('select connection_id()')
+    expect(new Set(await shop.alone(session, session)).size).toBe(1)
+  })
 
   it('refuses the last number of a sequence until the command has taken one', async (context) => {
     context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')

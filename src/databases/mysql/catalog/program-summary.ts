@@ -1,4 +1,5 @@
 /** Sums up what is known about a database's stored programs and their variables, for `methods/session-variables.ts`. */
+import { errno } from '../../../connections/mysql/errors.ts'
 import { variablesIn } from '../methods/user-variables.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 import { type ProgramFilters, programsVersionQuery, readProgramBodies, readProgramFilters } from './stored-programs.ts'
@@ -8,6 +9,8 @@ import { findVariableList, fitsMysqlList } from './variable-list.ts'
 const programsTtlMs = 5_000
 
 const sequenceQuery = "select 1 from information_schema.tables where table_schema = database() and table_type = 'SEQUENCE' limit 1"
+/** `s.currval` is Oracle's syntax. */
+const lastNumberCall = '(?i)[[:<:]]lastval[[:space:]]*[(]|[.]currval[[:>:]]|[[:<:]]previous[[:space:]]+value[[:space:]]+for'
 const lastNumberQuery = [
   ['triggers', 'trigger_schema', 'action_statement'],
   ['routines', 'routine_schema', 'routine_definition'],
@@ -15,10 +18,13 @@ const lastNumberQuery = [
   ['columns', 'table_schema', 'column_default'],
 ]
   .map(
-    ([list, schema, body]) =>
-      `select 1 from information_schema.${list} where ${schema} = database() and ${body} rlike '(?i)lastval|currval|previous[[:space:]]+value'`,
+    ([list, schema, body]) => `select 1 from information_schema.${list} where ${schema} = database() and ${body} rlike '${lastNumberCall}'`,
   )
   .join(' union ')
+
+/** Fails like a deadlock if `readsLastNumber` is true by now, so that the transaction runs again. */
+export const lastNumberGuard = `if exists (${sequenceQuery}) then if exists (${lastNumberQuery})
+  then signal sqlstate '40001' set mysql_errno = ${errno.deadlock}, message_text = 'A migration has just added a use of lastval'; end if; end if`
 
 export interface Programs extends ProgramFilters {
   readonly isMariadb: boolean

@@ -230,7 +230,7 @@ class MethodExecution implements StatementSender {
     if (isCatalogQuery(parts)) options = { ...options, isTraced: false }
     else {
       if (this.#connection.state.readOnly) refuseLastResults(statement.words, this.name)
-      if (this.mariadb) refuseEarlierNumbers(statement.words, scope, this.name)
+      if (this.mariadb) refuseEarlierNumbers(statement.words, scope, this.name, this.#connection.state.sqlMode)
       this.#options.onUse?.(statement.words)
       options = await variablesOf(this.#connection).enterSql(statement.words, scope, this.#connection, options)
     }

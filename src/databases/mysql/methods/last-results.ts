@@ -24,18 +24,20 @@ export function refuseLastResults(words: string, database: string): void {
 }
 
 const name = /(?:`[^`]+`|[\w$\u0080-\uffff]+)/.source
-const sequenceCall = new RegExp(
-  String.raw`(?<![\w$.])(?:(next|last)val\s*\(|(next|previous)\s+value\s+for)\s*(?:${name}\s*\.\s*)?(${name})`,
-  'gi',
-)
+const qualifiedName = String.raw`${name}(?:\s*\.\s*${name})?`
+const oracleCall = new RegExp(String.raw`(${qualifiedName})\s*\.\s*(next|curr)val\b`, 'gi')
+const sequenceCall = new RegExp(String.raw`(?<![\w$.])(?:(next|last)val\s*\(|(next|previous)\s+value\s+for)\s*(${qualifiedName})`, 'gi')
 /** Matches a statement that may skip one of its expressions. */
 const isConditional = /\b(?:from|where|having|limit|update|case|when|if|ifnull|nvl2?|coalesce|decode|elt|and|or|explain)\b|&&|\|\|/i
 const sequencesByScope = new WeakMap<object, Set<string>>()
 
 /** Throws 'statement-refused' if a statement reads the last number of a sequence from which its scope has taken none. */
-export function refuseEarlierNumbers(words: string, scope: object, database: string): void {
-  for (const [, short, long, quoted = ''] of words.matchAll(sequenceCall)) {
-    const sequence = quoted.replaceAll('`', '')
+export function refuseEarlierNumbers(words: string, scope: object, database: string, sqlMode: ReadonlySet<string>): void {
+  const calls = sqlMode.has('ORACLE')
+    ? words.replace(oracleCall, (_, sequence, kind) => `${/next/i.test(kind) ? 'next' : 'last'}val(${sequence})`)
+    : words
+  for (const [, short, long, quoted = ''] of calls.matchAll(sequenceCall)) {
+    const sequence = quoted.replace(/[`\s]/g, '')
     const taken = sequencesByScope.get(scope) ?? new Set()
     const isNext = /next/i.test(`${short ?? long}`)
     if (isNext && !isConditional.test(words)) sequencesByScope.set(scope, taken.add(sequence))

@@ -15,7 +15,7 @@ import { type Connection, type ConnectionState, type RunOptions, runAll } from '
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
-import { type Programs, readPrograms } from '../catalog/program-summary.ts'
+import { lastNumberGuard, type Programs, readPrograms } from '../catalog/program-summary.ts'
 import { programsVersionQuery } from '../catalog/stored-programs.ts'
 import { clearingStatements, fitsMysqlList, readVariableList, unsetValue, variableValuesQuery } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
@@ -191,16 +191,18 @@ export class SessionVariables {
     return this.assigner !== null && this.assigner !== scope
   }
 
+  /** Returns the statements that must run before the scope uses the last results. */
+  clearingFor(scope: object): string[] {
+    return (this.lastScope ?? scope) === scope || this.#state.readOnly ? [] : [clearLastResultsSql]
+  }
+
   /** Call this before each call of the app. Resets the variables of another scope, and clears its last results. */
   async switchTo(scope: object, connection: Connection, options: RunOptions): Promise<void> {
-    if (this.needsReset(scope)) {
-      await runAll(connection, this.resetStatements(), this.#multiStatements, { ...options, shape: 'the reset of user variables' })
-      this.assigner = null
-    }
-    if ((this.lastScope ?? scope) !== scope && !connection.state.readOnly) {
-      if (this.#multiStatements) connection.pendingStatement = clearLastResultsSql
-      else await connection.run(clearLastResultsSql, options)
-    }
+    const needsReset = this.needsReset(scope)
+    const statements = [...(needsReset ? this.resetStatements() : []), ...this.clearingFor(scope)]
+    if (statements.length > 0)
+      await runAll(connection, statements, this.#multiStatements, { ...options, shape: 'the reset of the session' })
+    if (needsReset) this.assigner = null
     this.lastScope = scope
   }
 
@@ -253,6 +255,18 @@ export class SessionVariables {
     this.#needsTraces = false
     this.needsCheck = this.#isSpoiled
     return !this.#isSpoiled
+  }
+
+  /** Like `check`, before the statements that commit or prepare a transaction. */
+  async checkAndEnd(connection: Connection, options: RunOptions, statements: readonly string[]): Promise<void> {
+    const programs = this.#programs
+    const guards = programs.isMariadb && !programs.readsLastNumber ? [lastNumberGuard] : []
+    try {
+      await this.check(connection, options, [...guards, ...statements])
+    } catch (error) {
+      programs.expiresAt = 0
+      throw error
+    }
   }
 
   get #canTrace(): boolean {

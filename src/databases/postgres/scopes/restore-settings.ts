@@ -41,28 +41,19 @@ const sessionSettingsQuery = String.raw`with definitions (text) as (
   union select name from pg_settings where source = 'session' and name !~ '^transaction_(isolation|read_only|deferrable)$'
   union values ('session_authorization'), ('role')
 )
-select name, current_setting(name, true) as value, pg_my_temp_schema() <> 0 as has_temporary from names
-where current_setting(name, true) <> ''`
+select name, current_setting(name, true) as value from names where current_setting(name, true) <> ''`
 
-export interface SharedSession {
-  readonly settings: readonly Setting[]
-  readonly hasTemporaryTables: boolean
-}
-
-const sessionsByClient = new WeakMap<object, SharedSession>()
+const settingsByClient = new WeakMap<object, readonly Setting[]>()
 
 /**
- * Returns what a shared session had when Headrace first ran a transaction in it, for example from a pool's `connect`
- * listener. Call it outside a transaction, whose local settings would hide the session's values.
+ * Returns the settings that a shared session had when Headrace first ran a transaction in it, such as those from a
+ * pool's `connect` listener. Call it outside a transaction, whose local settings would hide the session's values.
  */
-export async function sharedSessionOf(connection: PostgresConnection, deadlineMs: number): Promise<SharedSession> {
-  const known = sessionsByClient.get(connection.serverInfo)
+export async function sharedSessionSettings(connection: PostgresConnection, deadlineMs: number): Promise<readonly Setting[]> {
+  const known = settingsByClient.get(connection.serverInfo)
   if (known !== undefined) return known
   const { rows } = await connection.query(sessionSettingsQuery, [], 'call', deadlineMs)
-  const session = {
-    settings: rows.map(({ name, value }): Setting => [String(name), String(value)]),
-    hasTemporaryTables: rows[0]?.['has_temporary'] === true && !connection.serverInfo.pooled,
-  }
-  sessionsByClient.set(connection.serverInfo, session)
-  return session
+  const settings = rows.map(({ name, value }): Setting => [String(name), String(value)])
+  settingsByClient.set(connection.serverInfo, settings)
+  return settings
 }
