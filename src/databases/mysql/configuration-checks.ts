@@ -5,6 +5,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { readProgramFilters } from './catalog/stored-programs.ts'
+import { mayReadLastNumber } from './catalog/sequence-readers.ts'
 import { findVariableList } from './catalog/variable-list.ts'
 import { parseXaRecover } from './prepared-branches.ts'
 import { xidOf } from './system-tables/statements.ts'
@@ -292,6 +293,15 @@ async function checkStorageEngines(query: QueryFunction, name: string): Promise<
 
 async function checkStoredPrograms(query: QueryFunction, name: string): Promise<Finding[]> {
   const isMariadb = /mariadb/i.test(String((await query('select version() as version'))[0]?.['version']))
+  if (isMariadb && (await mayReadLastNumber(query)))
+    return [
+      {
+        name: 'stored programs',
+        level: 'warning',
+        message: `MySQL '${name}' has a sequence, and a trigger, routine, view or default that uses lastval or is hidden from the account. Commands are slow, because each needs its own session.`,
+        remedy: 'Replace lastval, and grant TRIGGER and SHOW VIEW on the database and SELECT on mysql.proc to the account.',
+      },
+    ]
   if ((await findVariableList(query, isMariadb)) !== null || !(await readProgramFilters(query)).mayHaveHidden) return []
   return [
     {

@@ -350,6 +350,14 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     for (let round = 0; round < 3; round++) expect(await transact('select @@max_sort_length')).toBe(usual)
   })
 
+  it.runIf(mysqld() === null)(`lets no hidden trigger read another scope's last number${onlyOn('MariaDB')}`, async () => {
+    const { participant, mayShare } = await openShop('execute', async () => {
+      await admin.query('create sequence ticket; create trigger number before insert on plain for each row set new.id = lastval(ticket)')
+    })
+    expect(await mayShare('select nextval(ticket)', 'select 1')).toBe(false)
+    expect(await participant.check?.()).toContainEqual(expect.objectContaining({ remedy: expect.stringContaining('Replace lastval') }))
+  })
+
   it('keeps a name of more than 64 bytes from later scopes, or refuses it', async () => {
     const name = `@${'名'.repeat(30)}`
     const own = (await openShop()).transact(`select ${name} := 1`, `select ${name}`)

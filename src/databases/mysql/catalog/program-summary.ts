@@ -1,30 +1,12 @@
 /** Sums up what is known about a database's stored programs and their variables, for `methods/session-variables.ts`. */
-import { errno } from '../../../connections/mysql/errors.ts'
 import { variablesIn } from '../methods/user-variables.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
+import { mayReadLastNumber } from './sequence-readers.ts'
 import { type ProgramFilters, programsVersionQuery, readProgramBodies, readProgramFilters } from './stored-programs.ts'
 import { findVariableList, fitsMysqlList } from './variable-list.ts'
 
 /** How long the description of the stored programs is used before it is read again, in milliseconds. */
 const programsTtlMs = 5_000
-
-const sequenceQuery = "select 1 from information_schema.tables where table_schema = database() and table_type = 'SEQUENCE' limit 1"
-/** `s.currval` is Oracle's syntax. */
-const lastNumberCall = '(?i)[[:<:]]lastval[[:space:]]*[(]|[.]currval[[:>:]]|[[:<:]]previous[[:space:]]+value[[:space:]]+for'
-const lastNumberQuery = [
-  ['triggers', 'trigger_schema', 'action_statement'],
-  ['routines', 'routine_schema', 'routine_definition'],
-  ['views', 'table_schema', 'view_definition'],
-  ['columns', 'table_schema', 'column_default'],
-]
-  .map(
-    ([list, schema, body]) => `select 1 from information_schema.${list} where ${schema} = database() and ${body} rlike '${lastNumberCall}'`,
-  )
-  .join(' union ')
-
-/** Fails like a deadlock if `readsLastNumber` is true by now, so that the transaction runs again. */
-export const lastNumberGuard = `if exists (${sequenceQuery}) then if exists (${lastNumberQuery})
-  then signal sqlstate '40001' set mysql_errno = ${errno.deadlock}, message_text = 'A migration has just added a use of lastval'; end if; end if`
 
 export interface Programs extends ProgramFilters {
   readonly isMariadb: boolean
@@ -36,7 +18,7 @@ export interface Programs extends ProgramFilters {
   readonly readOnlyVersion: string
   /** True if there is no list, and a procedure may build the name of a variable at run time. */
   readonly hasDynamicSql: boolean
-  /** True if a program, a view or a default reads the last number of a MariaDB sequence. */
+  /** See `sequence-readers.ts`. */
   readonly readsLastNumber: boolean
   expiresAt: number
 }
@@ -51,7 +33,7 @@ export async function readPrograms(query: QueryFunction, isMariadb: boolean): Pr
   const bodies = list === null ? await readProgramBodies(query) : []
   const variables = [...new Set(bodies.flatMap(variablesIn))].sort()
   const hasDynamicSql = bodies.some((body) => /\bexecute\b/i.test(body))
-  const readsLastNumber = isMariadb && (await query(sequenceQuery)).length > 0 && (await query(lastNumberQuery)).length > 0
+  const readsLastNumber = isMariadb && (await mayReadLastNumber(query))
   const filters = await readProgramFilters(query)
   return {
     isMariadb,

@@ -1,0 +1,23 @@
+/** Tells whether a program, a view or a default may read the last number of a MariaDB sequence (`methods/last-results.ts`). */
+import { errno } from '../../../connections/mysql/errors.ts'
+import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import type { QueryFunction } from '../system-tables/location.ts'
+
+const sequenceQuery = "select 1 from information_schema.tables where table_schema = database() and table_type = 'SEQUENCE' limit 1"
+
+/** `s.currval` is Oracle's syntax. */
+const call = '(?i)[[:<:]]lastval[[:space:]]*[(]|[.]currval[[:>:]]|[[:<:]]previous[[:space:]]+value[[:space:]]+for'
+
+/** A body that the account cannot see counts too. */
+const readerQuery = `select 1 from information_schema.triggers where trigger_schema = database() and action_statement rlike '${call}'
+  union select 1 from dual where (${seesTriggersSql('database()', 'false')}) is not true
+  union select 1 from information_schema.routines where routine_schema = database() and coalesce(routine_definition, '') rlike '${call}|^$'
+  union select 1 from information_schema.views where table_schema = database() and view_definition rlike '${call}|^$'
+  union select 1 from information_schema.columns where table_schema = database() and column_default rlike '${call}'`
+
+export const mayReadLastNumber = async (query: QueryFunction): Promise<boolean> =>
+  (await query(sequenceQuery)).length > 0 && (await query(readerQuery)).length > 0
+
+/** Fails like a deadlock if `mayReadLastNumber` is true by now, so that the transaction runs again. */
+export const lastNumberGuard = `if exists (${sequenceQuery}) then if exists (${readerQuery})
+  then signal sqlstate '40001' set mysql_errno = ${errno.deadlock}, message_text = 'A migration may have added a use of lastval'; end if; end if`
