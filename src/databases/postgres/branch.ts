@@ -44,7 +44,7 @@ import { isCatalogQuery } from '../sql/table-schema.ts'
 import { isPreparedWait } from './catalog/prepared-writers.ts'
 import { locksRowsOf } from './catalog/view-locks.ts'
 import { unlockedViewError } from '../sql/validate-sql-input.ts'
-import { CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
+import { checkAll, closeCursors, CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
 import type { TriggerSummary } from './scopes/trigger-summary.ts'
@@ -338,14 +338,14 @@ export class PostgresBranch implements Branch {
   }
 
   /**
-   * Keeps temporary tables from later commands. The commit drops them, or fails if several commands have shared one.
-   * PREPARE TRANSACTION always refuses them.
+   * Keeps cursors and temporary tables from later batches. The commit drops the tables, or fails if several commands have
+   * shared one. PREPARE TRANSACTION always refuses them.
    */
   endTemporaryTables(isShared: boolean): void {
     const { hasDeferred, hasImmediate } = this.#triggers.facts
     // A deferred trigger may use such a table too.
-    const triggers = hasDeferred || hasImmediate ? [cachedPart('set constraints all immediate')] : []
-    this.#finalChecks = [...triggers, isShared ? temporaryTablesGuard : cachedPart('discard temp')]
+    const triggers = hasDeferred || hasImmediate ? [checkAll] : []
+    this.#finalChecks = [...triggers, closeCursors, isShared ? temporaryTablesGuard : cachedPart('discard temp')]
   }
 
   async savepoint(): Promise<void> {

@@ -1,4 +1,4 @@
-/** Tests that a command cannot read what earlier commands have left in its session: their last id, or their temporary tables. */
+/** Tests that a command cannot read what earlier commands have left in its session: their last id, cursors or temporary tables. */
 import { createPool } from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
@@ -141,6 +141,19 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     await expect(participant.reader.sql`select peek()`).rejects.toThrow(/lastval is not yet defined/)
   })
 
+  it.each([
+    ['open hits for select who'],
+    ["execute format('declare hits cursor with hold for select %L', who)"],
+    ['create temp table scratch as select who; open hits for select * from scratch'],
+  ])('gives each command its own cursor: %s', async (body) => {
+    const shop = await start(
+      'postgres',
+      `${tables('int')}; create function search(who text) returns void language plpgsql as $$ declare hits refcursor := 'hits'; begin ${body}; end $$`,
+    )
+    const searches = ['ann', 'bob'].map((who) => running(`select search('${who}')`, 'fetch all from hits'))
+    expect([...(await shop.alone(...searches)), ...(await shop.alone(...searches))]).toEqual(['ann', 'bob', 'ann', 'bob'])
+  })
+
   it("gives a cascade's trigger no other command's last id", async () => {
     const { handle, runExternal } = await openDatabase(
       'postgres',
@@ -241,9 +254,11 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
         running('select lastval(ticket)'),
         running('select next value for other', 'select lastval(ticket)'),
         running('select nextval(ticket) from cart', 'select lastval(ticket)'),
+        running('select concat(null, nextval(ticket))', 'select lastval(ticket)'),
         running('select next value for ticket, lastval(ticket)'),
+        running("insert into cart (name, id) values (lower('a'), nextval(ticket))", 'select lastval(ticket)'),
       ),
-    ).toEqual([1, refused, refused, refused, 2])
+    ).toEqual([1, refused, refused, refused, refused, 2, 3])
   })
 
   it.for([

@@ -61,6 +61,7 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
       ]),
   ],
   [/^select \(case when pg_my_temp_schema/, () => rowsOf('int4:int', [{ int4: 1 }])],
+  [/^close all$/, () => ({ tag: 'CLOSE CURSOR ALL' })],
   [/^discard temp$/, () => ({ tag: 'DISCARD TEMP' })],
   [/^set constraints all /, () => ({ tag: 'SET CONSTRAINTS' })],
   [/^do \$\$ declare names text/, () => ({ tag: 'DO' })],

@@ -1,7 +1,7 @@
 /** Sums up what is known about a database's stored programs and their variables, for `methods/session-variables.ts`. */
 import { variablesIn } from '../methods/user-variables.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
-import { mayReadLastNumber } from './sequence-readers.ts'
+import { mayReadLastNumber, migrationCountQuery } from './sequence-readers.ts'
 import { type ProgramFilters, programsVersionQuery, readProgramBodies, readProgramFilters } from './stored-programs.ts'
 import { findVariableList, fitsMysqlList } from './variable-list.ts'
 
@@ -20,10 +20,15 @@ export interface Programs extends ProgramFilters {
   readonly hasDynamicSql: boolean
   /** See `sequence-readers.ts`. */
   readonly readsLastNumber: boolean
+  readonly migrationCount: number
+  /** False if the count has changed since the previous description. A migration may then have been still waiting for a lock. */
+  readonly isSettled: boolean
   expiresAt: number
 }
 
-export async function readPrograms(query: QueryFunction, isMariadb: boolean): Promise<Programs> {
+export async function readPrograms(query: QueryFunction, isMariadb: boolean, previous: Programs | null): Promise<Programs> {
+  const migrationCount = isMariadb ? Number((await query(migrationCountQuery))[0]?.['count']) : 0
+  const isSettled = (previous?.migrationCount ?? migrationCount) === migrationCount
   const mayList = isMariadb || (await readProgramBodies(query)).flatMap(variablesIn).every(fitsMysqlList)
   const list = mayList ? await findVariableList(query, isMariadb) : null
   // The versions come first, so that they cannot be newer than the rest.
@@ -43,6 +48,8 @@ export async function readPrograms(query: QueryFunction, isMariadb: boolean): Pr
     readOnlyVersion,
     hasDynamicSql,
     readsLastNumber,
+    migrationCount,
+    isSettled,
     ...filters,
     expiresAt: performance.now() + programsTtlMs,
   }

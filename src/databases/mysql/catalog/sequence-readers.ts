@@ -18,6 +18,15 @@ const readerQuery = `select 1 from information_schema.triggers where trigger_sch
 export const mayReadLastNumber = async (query: QueryFunction): Promise<boolean> =>
   (await query(sequenceQuery)).length > 0 && (await query(readerQuery)).length > 0
 
-/** Fails like a deadlock if `mayReadLastNumber` is true by now, so that the transaction runs again. */
-export const lastNumberGuard = `if exists (${sequenceQuery}) then if exists (${readerQuery})
-  then signal sqlstate '40001' set mysql_errno = ${errno.deadlock}, message_text = 'A migration may have added a use of lastval'; end if; end if`
+/** Counts the server's statements that can add a reader. They are counted when they begin. */
+export const migrationCountQuery = `select sum(variable_value) as count from information_schema.global_status
+  where variable_name rlike '^COM_(CREATE_(TRIGGER|PROCEDURE|FUNCTION|VIEW|SEQUENCE|TABLE)|(ALTER|RENAME)_TABLE)$'`
+
+/**
+ * Returns a statement that fails like a deadlock if `mayReadLastNumber` is true by now, so that the transaction runs again.
+ * The catalog takes milliseconds to search, so that is skipped while the server still has this count of migrations.
+ */
+export const lastNumberGuard = (migrationCount: number | null): string =>
+  `if not ((${migrationCountQuery}) <=> ${migrationCount}) then if exists (${sequenceQuery}) then if exists (${readerQuery})
+  then signal sqlstate '40001' set mysql_errno = ${errno.deadlock}, message_text = 'A migration may have added a use of lastval';
+  end if; end if; end if`

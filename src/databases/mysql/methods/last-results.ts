@@ -27,24 +27,30 @@ const name = /(?:`[^`]+`|[\w$\u0080-\uffff]+)/.source
 const qualifiedName = String.raw`${name}(?:\s*\.\s*${name})?`
 const oracleCall = new RegExp(String.raw`(${qualifiedName})\s*\.\s*(next|curr)val\b`, 'gi')
 const sequenceCall = new RegExp(String.raw`(?<![\w$.])(?:(next|last)val\s*\(|(next|previous)\s+value\s+for)\s*(${qualifiedName})`, 'gi')
-/** Matches a statement that may skip one of its expressions. */
-const isConditional = /\b(?:from|where|having|limit|update|case|when|if|ifnull|nvl2?|coalesce|decode|elt|and|or|explain)\b|&&|\|\|/i
 const sequencesByScope = new WeakMap<object, Set<string>>()
+
+/** Returns true if the call at this index is certain to run: it begins an item of VALUES, or of a SELECT without a table. */
+function isAlwaysRun(words: string, index: number): boolean {
+  const before = words.slice(0, index)
+  const depth = before.split('(').length - before.split(')').length
+  const isItem = /(?:\b(?:select|do)|[,(])\s*$/i.test(before) && depth === (/\bvalues?\s*\(/i.test(before) ? 1 : 0)
+  return isItem && !/\b(?:from|where|having|limit|update|explain)\b/i.test(words)
+}
 
 /** Throws 'statement-refused' if a statement reads the last number of a sequence from which its scope has taken none. */
 export function refuseEarlierNumbers(words: string, scope: object, database: string, sqlMode: ReadonlySet<string>): void {
   const calls = sqlMode.has('ORACLE')
     ? words.replace(oracleCall, (_, sequence, kind) => `${/next/i.test(kind) ? 'next' : 'last'}val(${sequence})`)
     : words
-  for (const [, short, long, quoted = ''] of calls.matchAll(sequenceCall)) {
+  for (const { 1: short, 2: long, 3: quoted = '', index } of calls.matchAll(sequenceCall)) {
     const sequence = quoted.replace(/[`\s]/g, '')
     const taken = sequencesByScope.get(scope) ?? new Set()
     const isNext = /next/i.test(`${short ?? long}`)
-    if (isNext && !isConditional.test(words)) sequencesByScope.set(scope, taken.add(sequence))
+    if (isNext && !taken.has(sequence) && isAlwaysRun(calls, index)) sequencesByScope.set(scope, taken.add(sequence))
     if (!isNext && !taken.has(sequence))
       throw new HeadraceError(
         'statement-refused',
-        `The last number of the sequence ${sequence} on '${database}' may be another command's. Use RETURNING, or first call nextval(${sequence}) in a statement without FROM or a condition.`,
+        `The last number of the sequence ${sequence} on '${database}' may be another command's. Use RETURNING, or first run SELECT nextval(${sequence}).`,
       )
   }
 }

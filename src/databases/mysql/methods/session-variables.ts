@@ -261,7 +261,8 @@ export class SessionVariables {
   /** Like `check`, before the statements that commit or prepare a transaction. */
   async checkAndEnd(connection: Connection, options: RunOptions, statements: readonly string[]): Promise<void> {
     const programs = this.#programs
-    const guards = programs.isMariadb && !programs.readsLastNumber ? [lastNumberGuard] : []
+    const guards =
+      programs.isMariadb && !programs.readsLastNumber ? [lastNumberGuard(programs.isSettled ? programs.migrationCount : null)] : []
     try {
       await this.check(connection, options, [...guards, ...statements])
     } catch (error) {
@@ -317,7 +318,11 @@ export class VariableGuard {
   /** Returns false if the session must be replaced. */
   async #prepare(connection: Connection, options: RunOptions): Promise<boolean> {
     if (this.#programs === null || performance.now() > this.#programs.expiresAt)
-      this.#programs = await readPrograms(async (text) => rowsOf((await connection.run(text, options))[0]), this.#isMariadb())
+      this.#programs = await readPrograms(
+        async (text) => rowsOf((await connection.run(text, options))[0]),
+        this.#isMariadb(),
+        this.#programs,
+      )
     const known = sessions.get(connection.state)
     if (known !== undefined) return known.adopt(this.#programs)
     const session = new SessionVariables(connection.state, this.#programs, this.#multiStatements, this.#savedAtStart)

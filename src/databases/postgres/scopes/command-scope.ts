@@ -1,7 +1,7 @@
 /**
  * Keeps apart the commands that share a transaction. A *scope* holds the statements of one command, or of commands
  * that are applied together. When a scope ends, its deferred constraints are checked under its own settings, and then
- * its settings are undone.
+ * its cursors are closed and its settings are undone.
  *
  * This class only decides which statements that takes. The branch adds them to messages that it sends anyway.
  */
@@ -38,7 +38,8 @@ export interface ScopeContext {
   readonly localSettings: () => Iterable<Setting>
 }
 
-const checkAll = cachedPart('set constraints all immediate')
+export const checkAll = cachedPart('set constraints all immediate')
+export const closeCursors = cachedPart('close all')
 const deferAll = cachedPart('set constraints all deferred')
 /**
  * PostgreSQL cannot return constraints to their initial mode, so the immediate constraints are named one by one. A
@@ -292,9 +293,9 @@ export class CommandScope {
     const restore = this.#restoreParts()
     // Even a plain read may write, through a view.
     if (this.#writes.length === 0 && !this.#hasCalls) return restore
-    if (hasDeferred) return [checkAll, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])]
+    if (hasDeferred) return [checkAll, closeCursors, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])]
     // Whatever may have changed a setting may also have run SET CONSTRAINTS.
-    return hasImmediate && restore.length > 0 ? [checkAll, ...restore] : restore
+    return [...(hasImmediate && restore.length > 0 ? [checkAll] : []), closeCursors, ...restore]
   }
 
   #restoreParts(): readonly PipelineStatement[] {
