@@ -298,7 +298,7 @@ async function checkStoredPrograms(query: QueryFunction, name: string): Promise<
       {
         name: 'stored programs',
         level: 'warning',
-        message: `MySQL '${name}' has a sequence, and a trigger, routine, view or default that uses lastval or is hidden from the account. Commands are slow, because each needs its own session.`,
+        message: `MySQL '${name}' has a trigger, routine, view or default that uses lastval, or may do so unseen by the account. Commands are slow, because each needs its own session.`,
         remedy: 'Replace lastval, and grant TRIGGER and SHOW VIEW on the database and SELECT on mysql.proc to the account.',
       },
     ]

@@ -25,6 +25,7 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId } from '../contract.ts'
 import { homeClosedError } from '../batch-failures.ts'
+import { createLastWriteTable } from './last-write.ts'
 import { SqliteBatch } from './batch.ts'
 import { type AppFile, isDiskFull, internalSqlError } from './file.ts'
 import { type FileMarker, updateMarker } from './last-batch-marker.ts'
@@ -70,6 +71,7 @@ export class Commits {
     this.#records = records
     this.#release = release
     this.#openMsBefore = file.marker?.openMs ?? 0
+    for (const each of [file, ...Array.from(secondaries.values(), (secondary) => secondary.file)]) createLastWriteTable(each)
   }
 
   async begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch> {

@@ -13,6 +13,7 @@ import { sqlite } from '../../databases/sqlite/database.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
 import { SqliteBatch } from './batch.ts'
 import { AppFile } from './file.ts'
+import { createLastWriteTable } from './last-write.ts'
 import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn } from './test-support/homes.ts'
 
 const one = ['left'] as const
@@ -168,6 +169,7 @@ test('a batch refuses further calls after SQLite rolled back its transaction, as
   await file.open()
   onTestFinished(() => file.close())
   await file.applySchema('create table item (id text primary key not null)')
+  createLastWriteTable(file)
   await file.begin()
   const ends = { commit: () => ({ version: 1, visible: null }), abort: () => file.rollback(), ended: () => {} }
   const batch = new SqliteBatch(new Map([['left', file]]), { outcomes: new Map(), waiting: new Map() }, ends)

@@ -2,8 +2,9 @@
 import { createPool } from 'mysql2/promise'
 import pg from 'pg'
 import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { afterTest } from '../../../test/support/apps.ts'
+import { afterTest, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { newGid } from '../../databases/test-support/engines.ts'
 import { onlyOn } from '../../dev-servers/mysql.ts'
@@ -11,7 +12,7 @@ import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { kyselyFor } from '../../entries/kysely.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, type DatabaseHandle, type ReadDatabase, reject, table } from '../../index.ts'
+import { accept, command, type DatabaseHandle, defineApp, type ReadDatabase, type Row, reject, table } from '../../index.ts'
 
 const noMariadb = serverMissing('mariadb')
 const tables = (key: string) => `create table cart (id ${key} primary key, name varchar(9) unique);
@@ -113,11 +114,22 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(await shop.alone(peek)).toEqual([expect.stringMatching(/lastval is not yet defined/)])
   })
 
-  it('notices a new function that reads the last id', async () => {
-    const shop = await start('postgres', tables('serial'))
-    await shop.alone(running(addCart('a')))
-    await shop.runExternal("create function peek() returns bigint language sql as 'select lastval()'")
-    expect(await shop.alone(running('select peek()'))).toEqual([expect.stringMatching(/lastval is not yet defined/)])
+  it.each([
+    ["create function peek() returns bigint language sql as 'select lastval()'", 'select peek()'],
+    ['create view peek as select lastval()', 'select * from peek'],
+  ])('notices a new reader of the last id: %s', async (migration, read) => {
+    const { handle: shop, runExternal } = await openDatabase('postgres', tables('serial'))
+    const run = command('run', {
+      input: z.string(),
+      key: () => 'all',
+      databases: { shop },
+      retries: 0,
+      run: async ({ input, databases }) => accept((await firstValue(databases.shop, input)) ?? null),
+    })
+    const app = await startForTest(defineApp({ name: 'shop', home: shop, commands: [run], dataDir: temporaryFolder() }))
+    await app.submit(run, addCart('a'))
+    await runExternal(migration)
+    expect(await app.submit(run, read)).toMatchObject({ status: 'failed', code: 'sql-failed' })
   })
 
   it('keeps the cached numbers of a sequence while nothing reads the last id', async () => {
@@ -226,6 +238,15 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
     expect(await shop.alone(deposit, deposit, deposit)).toEqual([100, 101, 102])
   })
 
+  it("gives a trigger no other command's number from the sequence of another database", async (context) => {
+    context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
+    const [{ name }] = (await (await openDatabase('mariadb', 'create sequence ticket')).runExternal('select database() as name')) as [Row]
+    const trigger = `create trigger link before insert on line for each row set new.n = lastval(${name}.ticket)`
+    const shop = await start('mariadb', `${tables('int')}; ${trigger}`)
+    await shop.alone(running(`select nextval(${name}.ticket)`), running("insert into line (name) values ('a')"))
+    expect(await shop.runExternal('select n from line')).toEqual([{ n: null }])
+  })
+
   it('notices a new trigger that reads the last number of a new sequence', async (context) => {
     context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
     const shop = await start('mariadb', tables('int'))
@@ -257,8 +278,12 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
         running('select concat(null, nextval(ticket))', 'select lastval(ticket)'),
         running('select next value for ticket, lastval(ticket)'),
         running("insert into cart (name, id) values (lower('a'), nextval(ticket))", 'select lastval(ticket)'),
+        running('select nextval(ticket) from dual', 'select lastval(ticket)'),
+        running("insert into cart set name = 'b', `id` = nextval(ticket)", 'select lastval(ticket)'),
+        running("insert into cart values (nextval(ticket), 'c') on duplicate key update name = 'c'", 'select lastval(ticket)'),
+        running("insert into cart values (99, 'd') on duplicate key update id = nextval(ticket)", 'select lastval(ticket)'),
       ),
-    ).toEqual([1, refused, refused, refused, refused, 2, 3])
+    ).toEqual([1, refused, refused, refused, refused, 2, 3, 4, 5, 6, refused])
   })
 
   it.for([

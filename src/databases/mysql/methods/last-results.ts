@@ -29,12 +29,17 @@ const oracleCall = new RegExp(String.raw`(${qualifiedName})\s*\.\s*(next|curr)va
 const sequenceCall = new RegExp(String.raw`(?<![\w$.])(?:(next|last)val\s*\(|(next|previous)\s+value\s+for)\s*(${qualifiedName})`, 'gi')
 const sequencesByScope = new WeakMap<object, Set<string>>()
 
-/** Returns true if the call at this index is certain to run: it begins an item of VALUES, or of a SELECT without a table. */
+/** Returns true if the call at this index is certain to run: it begins a value of an inserted row, or an item of a SELECT without a table. */
 function isAlwaysRun(words: string, index: number): boolean {
-  const before = words.slice(0, index)
+  const unquoted = (text: string): string => text.replace(/`[^`]*`/g, 'name')
+  const before = unquoted(words.slice(0, index))
   const depth = before.split('(').length - before.split(')').length
-  const isItem = /(?:\b(?:select|do)|[,(])\s*$/i.test(before) && depth === (/\bvalues?\s*\(/i.test(before) ? 1 : 0)
-  return isItem && !/\b(?:from|where|having|limit|update|explain)\b/i.test(words)
+  if (/^\s*(?:insert|replace)\b/i.test(before) && !/\b(?:select|update)\b/i.test(before))
+    return depth === 1
+      ? /\bvalues?\s*\(/i.test(before) && /[,(]\s*$/.test(before)
+      : depth === 0 && /(?:\bset\s|,)[^=(),]+=\s*$/i.test(before)
+  const rest = unquoted(words).replace(/\bfrom\s+dual\W*$/i, '')
+  return depth === 0 && /(?:\b(?:select|do)|,)\s*$/i.test(before) && !/\b(?:from|where|having|limit|update|explain)\b/i.test(rest)
 }
 
 /** Throws 'statement-refused' if a statement reads the last number of a sequence from which its scope has taken none. */

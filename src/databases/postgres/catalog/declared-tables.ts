@@ -44,7 +44,7 @@ const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f
   and (tgqual::text like '%{FUNCEXPR %' or prosrc ~* '\m(select|perform|table|(?<!distinct )from)\M' or prosrc ~* ${settingSourcePattern}))`
 
 /** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any function. */
-const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql}
+const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql()}
   else exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql})) end`
 
 /**
@@ -165,7 +165,7 @@ const describeQuery = (
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
   'rewritesWrites', relhasrules and relkind <> 'v',
   'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip}
-    or ${writesPerStatement} or ${expressionUsesRows} or case when ${triggerNeedsOrder} then ${readsLastIdSql} else false end,
+    or ${writesPerStatement} or ${expressionUsesRows} or case when ${triggerNeedsOrder} then ${readsLastIdSql()} else false end,
   'needsOrder', ${triggerNeedsOrder},
   'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')

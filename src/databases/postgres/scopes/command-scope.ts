@@ -300,7 +300,7 @@ export class CommandScope {
 
   #restoreParts(): readonly PipelineStatement[] {
     const { sessionSettings, localSettings } = this.#context
-    const isNeeded = this.#changesSettings || (this.#useFacts().changesSettings && this.#hasCalls)
+    const isNeeded = (this.#useFacts().changesSettings && this.#hasCalls) || this.#changesSettings
     return isNeeded ? restoreParts(sessionSettings(), localSettings()) : none
   }
 }

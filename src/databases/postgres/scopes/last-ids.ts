@@ -16,11 +16,17 @@ export const callsLastId = (parts: readonly string[]): boolean =>
   parts.some((part) => /currval|lastval/i.test(part) && lastIdCallInText.test(part.replace(comment, '$1 ')))
 
 /** The OIDs of `currval` and `lastval`. */
-export const lastIdFunctions = '1575|2559'
-const lastIdCall = `':funcid (${lastIdFunctions}) '`
+export const lastIdFunctions = ['1575', '2559']
+const lastIdCall = `':funcid (${lastIdFunctions.join('|')}) '`
 
-/** True if a function, a view or a stored expression reads a last id. */
-export const readsLastIdSql = `(exists (select from pg_proc p where oid = any(array(select oid from pg_proc where oid >= 16384))
+/** Returns a condition that is true if a view calls one of these functions. Views are long, and `strpos` is faster than a pattern. */
+export const viewCalls = (functionIds: readonly string[]): string => `exists (select from (select ev_action::text || '' from pg_rewrite
+    where oid = any(array(select oid from pg_rewrite where oid >= 16384)) offset 0) as view (tree)
+  where ${functionIds.map((id) => `strpos(tree, ':funcid ' || ${id} || ' ') > 0`).join(' or ')})`
+
+/** Returns a condition that is true if a function, a stored expression or a view reads a last id. `mayBeView` is a cheaper condition. */
+export const readsLastIdSql = (mayBeView = 'true'): string => `(exists (select from pg_proc p
+    where oid = any(array(select oid from pg_proc where oid >= 16384))
     and case when prosrc <> '' then prosrc ~* '\\m(currval|lastval)\\M' else to_jsonb(p) ->> 'prosqlbody' ~ ${lastIdCall} end)
   or exists (${expressionsWhere(`tree ~ ${lastIdCall}`)})
-  or exists (select from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text ~ ${lastIdCall}))`
+  or case when ${mayBeView} then ${viewCalls(lastIdFunctions)} else false end)`

@@ -10,7 +10,7 @@ import { failedStatements, type PipelineStatement, type Result } from '../../../
 import type { Row } from '../../contract.ts'
 import { rowVersions } from '../catalog/table-version.ts'
 import { literal } from '../methods/values.ts'
-import { lastIdFunctions, readsLastIdSql } from './last-ids.ts'
+import { lastIdFunctions, readsLastIdSql, viewCalls } from './last-ids.ts'
 import { setConfigPattern, settingExpressionsSql, settingSourcePattern } from './setting-statements.ts'
 
 /** The facts are read again after this time, so that a dropped trigger stops costing statements. */
@@ -56,12 +56,13 @@ const calledBy = (catalogs: string): string =>
   `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass and classid = any('{${catalogs},pg_operator,pg_cast}'::regclass[]))`
 
 const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
-const hasSettingView = `exists (select from pg_rewrite
-  where oid = any(array(select oid from pg_rewrite where oid >= 16384)) and ev_action::text like ${setConfigPattern})`
+const setConfigId = "'pg_catalog.set_config'::regproc::oid"
+const hasSettingView = viewCalls([setConfigId])
 
-export const changesSettingsSql = `(exists (${withReaching(isSetter)} select from reaching
+/** A view that reads a last id counts too, so that the views are usually searched only once. */
+export const changesSettingsSql = (mayBeView = 'true'): string => `(exists (${withReaching(isSetter)} select from reaching
     where ${hasOwnTriggers} or oid = any(${calledBy('pg_attrdef,pg_constraint,pg_policy,pg_type,pg_rewrite')}))
-  or exists (${settingExpressionsSql}) or ${hasSettingView})`
+  or exists (${settingExpressionsSql}) or case when ${mayBeView} then ${viewCalls([setConfigId, ...lastIdFunctions])} else false end)`
 
 const callsWritingBuiltIn = `exists (select from (select concat(polqual, polwithcheck) from pg_policy
     union all select ev_action::text from pg_rewrite where oid = any(array(select oid from pg_rewrite where oid >= 16384))) as expression (tree)
@@ -74,7 +75,7 @@ export const readHasEffectsSql = `(exists (${withReaching(`(${isSetter} or ${isW
   or ${callsWritingBuiltIn})`
 
 /** The OID of `nextval` is 1574. */
-const sequenceFunctionIds = `1574|${lastIdFunctions}`
+const sequenceFunctionIds = ['1574', ...lastIdFunctions].join('|')
 
 /** True for a function that names a table or a view, or may do so in quotes or in a statement that it builds, or that uses a sequence. */
 const usesRows = String.raw`(case when prosrc = '' then to_jsonb(p) ->> 'prosqlbody' ~ ':rtekind 0 |:funcid (${sequenceFunctionIds}) '
@@ -90,6 +91,8 @@ const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
   ${['pg_proc', 'pg_attrdef', 'pg_policy', 'pg_rewrite'].map((catalog) => rowVersions(catalog, 'oid >= 16384')).join()},
   ${rowVersions('pg_trigger', 'tgqual is not null')}, ${rowVersions('pg_constraint', "contype = 'c'")}, ${rowVersions('pg_type', "oid >= 16384 and typtype = 'd'")})`
 
+const viewsVersionSql = `concat(${rowVersions('pg_rewrite', 'oid >= 16384')})`
+
 const isImmediate = 'tgdeferrable and not tginitdeferred'
 const checkedTableIds = 'select distinct tgrelid from pg_trigger where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0)'
 const checkedTablesSql = `(select coalesce(jsonb_agg(distinct lower(relname)), '[]') from pg_class where oid = any(array(${checkedTableIds})))`
@@ -99,10 +102,18 @@ export const checkedWritesSql = `select (case when not current_setting('track_co
   sum(pg_stat_get_xact_tuples_inserted(tgrelid) + pg_stat_get_xact_tuples_updated(tgrelid) + pg_stat_get_xact_tuples_deleted(tgrelid))
   end)::text as written from (${checkedTableIds}) as checked`
 
-const factsSql = `select coalesce(bool_or(tginitdeferred), false) as has_deferred, coalesce(bool_or(${isImmediate}), false) as has_immediate,
-  ${changesSettingsSql} as changes_settings, ${readsLastIdSql} as reads_last_id,
-  ${settingsVersionSql} as settings_version, ${checkedTablesSql}::text as checked_tables
-from pg_trigger`
+/** Searches the functions and views only if they have changed since the `known` facts were read. */
+function factsSql(known: TriggerFacts): string {
+  const ifChanged = (value: boolean, sql: string): string =>
+    `case when version = ${literal(known.settingsVersion)} then ${value} else ${sql} end`
+  return `select coalesce(bool_or(tginitdeferred), false) as has_deferred, coalesce(bool_or(${isImmediate}), false) as has_immediate,
+  bool_or(changes) as changes_settings, bool_or(reads) as reads_last_id, min(version) as settings_version,
+  ${viewsVersionSql} as views_version, ${checkedTablesSql}::text as checked_tables
+from (select *, ${ifChanged(known.readsLastId, readsLastIdSql('changes'))} as reads
+  from (select *, ${ifChanged(known.changesSettings, changesSettingsSql())} as changes
+    from (select ${settingsVersionSql} as version offset 0) as versioned offset 0) as searched offset 0) as found
+left join pg_trigger on tgdeferrable`
+}
 
 export interface TriggerFacts {
   /** True if a constraint is INITIALLY DEFERRED, or if that is not known yet. */
@@ -114,6 +125,7 @@ export interface TriggerFacts {
   /** See `last-ids.ts`. */
   readonly readsLastId: boolean
   readonly settingsVersion: string
+  readonly viewsVersion: string
   /** The tables with a constraint trigger, or with a deferrable unique or exclusion constraint, in lower case. */
   readonly checkedTables: readonly string[]
 }
@@ -124,10 +136,14 @@ export function guardSql(facts: TriggerFacts, coversCheckedTables: boolean): str
   const isUnexpected = `${hasDeferred ? 'false' : 'tginitdeferred'} or ${hasImmediate ? 'false' : isImmediate}`
   const conditions = [`not exists (select from pg_trigger where ${isUnexpected})`]
   if (coversCheckedTables) conditions.push(`${checkedTablesSql} <@ ${literal(JSON.stringify(checkedTables))}::jsonb`)
-  const denied = [...(changesSettings ? [] : [changesSettingsSql]), ...(readsLastId ? [] : [readsLastIdSql])]
+  const hasNewView = `${viewsVersionSql} <> ${literal(facts.viewsVersion)}`
+  const denied = [
+    ...(changesSettings ? [] : [changesSettingsSql(hasNewView)]),
+    ...(readsLastId ? [] : [readsLastIdSql(changesSettings ? hasNewView : 'false')]),
+  ]
   if (denied.length > 0)
     conditions.push(`case when ${settingsVersionSql} = ${literal(settingsVersion)} then true else not (${denied.join(' or ')}) end`)
-  return `${versionCheck} ${conditions.join(' and ')} then '1' else (select to_json(facts)::text from (${factsSql}) as facts) end)::int`
+  return `${versionCheck} ${conditions.join(' and ')} then '1' else (select to_json(facts)::text from (${factsSql(facts)}) as facts) end)::int`
 }
 
 export class TriggerSummary {
@@ -137,6 +153,7 @@ export class TriggerSummary {
     changesSettings: false,
     readsLastId: false,
     settingsVersion: '',
+    viewsVersion: '?',
     checkedTables: [],
   }
   /** True once a statement of the app has read a last id. */
@@ -144,12 +161,9 @@ export class TriggerSummary {
   #readAt = Number.NEGATIVE_INFINITY
 
   /** The statement that reads the facts. Its sender must call `onResult`. */
-  readonly query: PipelineStatement & { onResult(result: Result): void } = {
-    text: factsSql,
-    values: [],
-    cacheable: false,
-    rows: true,
-    onResult: ({ rows: [row] }) => (row === undefined ? undefined : this.#update(row)),
+  get query(): PipelineStatement & { onResult(result: Result): void } {
+    const onResult = ({ rows: [row] }: Result): void => (row === undefined ? undefined : this.#update(row))
+    return { text: factsSql(this.facts), values: [], cacheable: false, rows: true, onResult }
   }
 
   get isDue(): boolean {
@@ -182,6 +196,7 @@ export class TriggerSummary {
       changesSettings: row['changes_settings'] === true,
       readsLastId: row['reads_last_id'] === true,
       settingsVersion: String(row['settings_version']),
+      viewsVersion: String(row['views_version']),
       checkedTables: JSON.parse(String(row['checked_tables'] ?? '[]')) as string[],
     }
     this.#readAt = performance.now()
