@@ -5,7 +5,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { readProgramFilters } from './catalog/stored-programs.ts'
-import { mayReadLastNumber } from './catalog/sequence-readers.ts'
+import { SearchedDatabases } from './catalog/sequence-readers.ts'
 import { findVariableList } from './catalog/variable-list.ts'
 import { parseXaRecover } from './prepared-branches.ts'
 import { xidOf } from './system-tables/statements.ts'
@@ -293,7 +293,7 @@ async function checkStorageEngines(query: QueryFunction, name: string): Promise<
 
 async function checkStoredPrograms(query: QueryFunction, name: string): Promise<Finding[]> {
   const isMariadb = /mariadb/i.test(String((await query('select version() as version'))[0]?.['version']))
-  if (isMariadb && (await mayReadLastNumber(query)))
+  if (isMariadb && (await new SearchedDatabases().mayReadLastNumber(query)))
     return [
       {
         name: 'stored programs',

@@ -44,7 +44,8 @@ import { isCatalogQuery } from '../sql/table-schema.ts'
 import { isPreparedWait } from './catalog/prepared-writers.ts'
 import { locksRowsOf } from './catalog/view-locks.ts'
 import { unlockedViewError } from '../sql/validate-sql-input.ts'
-import { checkAll, closeCursors, CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
+import { deferredCheck } from './scopes/deferred-check.ts'
+import { closeCursors, CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
 import type { TriggerSummary } from './scopes/trigger-summary.ts'
@@ -344,7 +345,7 @@ export class PostgresBranch implements Branch {
   endTemporaryTables(isShared: boolean): void {
     const { hasDeferred, hasImmediate } = this.#triggers.facts
     // A deferred trigger may use such a table too.
-    const triggers = hasDeferred || hasImmediate ? [checkAll] : []
+    const triggers = hasDeferred || hasImmediate ? [deferredCheck(this.#triggers.facts)] : []
     this.#finalChecks = [...triggers, closeCursors, isShared ? temporaryTablesGuard : cachedPart('discard temp')]
   }
 

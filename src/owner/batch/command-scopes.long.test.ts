@@ -279,6 +279,23 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     return app.query(outer, null)
   }
 
+  it.each(['run', 'tables'] as const)("defers the constraints of a deferred trigger's own writes (%s)", async (form) => {
+    const schema = `${family}; create table signup (id int primary key);
+      create function adopt() returns trigger language plpgsql as $$ begin
+        insert into child values (new.id, new.id); insert into parent select new.id where new.id < 9; return null;
+      end $$;
+      create constraint trigger adopt after insert on signup initially deferred for each row execute function adopt()`
+    const { batch, read } = await openShop(await open(schema), { tableNames: ['signup'] })
+    const signup = (id: number): Steps => [['signup', { id }]]
+    expect([...(await batch(form, signup(1))), ...(await batch(form, signup(2), signup(9), signup(3)))]).toEqual([
+      null,
+      null,
+      'no-parent',
+      null,
+    ])
+    expect(await read('select count(*) from child')).toBe(3)
+  })
+
   it.each([
     ['run', 'if not exists line (cents int) on commit drop'],
     ['run', 'line (cents int) on commit drop'],

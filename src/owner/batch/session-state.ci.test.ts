@@ -247,6 +247,25 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
     expect(await shop.runExternal('select n from line')).toEqual([{ n: null }])
   })
 
+  it.for([
+    ["insert into other.line (name) values ('a')", ''],
+    [
+      'insert into cart (id) values (1)',
+      "; create trigger pass after insert on cart for each row insert into other.line (name) values ('a')",
+    ],
+  ])("gives a trigger of another database no other command's number: %s", async ([insert = '', more], context) => {
+    context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
+    const other = await openDatabase(
+      'mariadb',
+      `create sequence ticket; ${tables('int')}; create trigger link before insert on line for each row set new.n = lastval /* last */ (ticket)`,
+    )
+    const [{ name }] = (await other.runExternal('select database() as name')) as [Row]
+    const named = (sql: string): string => sql.replace('other.', `${name}.`)
+    const shop = await start('mariadb', named(`${tables('int')}${more}`))
+    await shop.alone(running(named('select nextval(other.ticket)')), running(named(insert)))
+    expect(await other.runExternal('select n from line')).toEqual([{ n: null }])
+  })
+
   it('notices a new trigger that reads the last number of a new sequence', async (context) => {
     context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
     const shop = await start('mariadb', tables('int'))
@@ -281,9 +300,10 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
         running('select nextval(ticket) from dual', 'select lastval(ticket)'),
         running("insert into cart set name = 'b', `id` = nextval(ticket)", 'select lastval(ticket)'),
         running("insert into cart values (nextval(ticket), 'c') on duplicate key update name = 'c'", 'select lastval(ticket)'),
+        running("insert into cart values (98, 'e') returning coalesce(id, nextval(ticket))", 'select lastval(ticket)'),
         running("insert into cart values (99, 'd') on duplicate key update id = nextval(ticket)", 'select lastval(ticket)'),
       ),
-    ).toEqual([1, refused, refused, refused, refused, 2, 3, 4, 5, 6, refused])
+    ).toEqual([1, refused, refused, refused, refused, 2, 3, 4, 5, 6, refused, refused])
   })
 
   it.for([

@@ -1,6 +1,6 @@
 /**
  * Refuses a handler that relies on a lock which cannot protect it. Above `read committed`, PostgreSQL reads from the batch's
- * snapshot, which may be older than a lock on another server. A call is *exposed* if it can miss a row that was committed in
+ * snapshot, which may be older than a lock in another database. A call is *exposed* if it can miss a row that was committed in
  * between: a `find`, a read of a missing or `readOnly` row, a change of a row that is not locked, or a write with triggers.
  * SQLite's locks are safe, because they precede the snapshot.
  */

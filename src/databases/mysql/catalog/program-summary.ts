@@ -1,7 +1,7 @@
 /** Sums up what is known about a database's stored programs and their variables, for `methods/session-variables.ts`. */
 import { variablesIn } from '../methods/user-variables.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
-import { mayReadLastNumber, migrationCountQuery } from './sequence-readers.ts'
+import { migrationCountQuery, SearchedDatabases } from './sequence-readers.ts'
 import { type ProgramFilters, programsVersionQuery, readProgramBodies, readProgramFilters } from './stored-programs.ts'
 import { findVariableList, fitsMysqlList } from './variable-list.ts'
 
@@ -20,6 +20,9 @@ export interface Programs extends ProgramFilters {
   readonly hasDynamicSql: boolean
   /** See `sequence-readers.ts`. */
   readonly readsLastNumber: boolean
+  readonly searched: SearchedDatabases
+  /** The number of other databases that `readsLastNumber` is certain to cover. */
+  readonly searchedCount: number
   readonly migrationCount: number
   /** False if the count has changed since the previous description. A migration may then have been still waiting for a lock. */
   readonly isSettled: boolean
@@ -38,7 +41,9 @@ export async function readPrograms(query: QueryFunction, isMariadb: boolean, pre
   const bodies = list === null ? await readProgramBodies(query) : []
   const variables = [...new Set(bodies.flatMap(variablesIn))].sort()
   const hasDynamicSql = bodies.some((body) => /\bexecute\b/i.test(body))
-  const readsLastNumber = isMariadb && (await mayReadLastNumber(query))
+  const searched = previous?.searched ?? new SearchedDatabases()
+  const searchedCount = searched.others.size
+  const readsLastNumber = isMariadb && (await searched.mayReadLastNumber(query))
   const filters = await readProgramFilters(query)
   return {
     isMariadb,
@@ -48,6 +53,8 @@ export async function readPrograms(query: QueryFunction, isMariadb: boolean, pre
     readOnlyVersion,
     hasDynamicSql,
     readsLastNumber,
+    searched,
+    searchedCount,
     migrationCount,
     isSettled,
     ...filters,

@@ -25,7 +25,7 @@ import { columnIndexOf, type LiteralRows, type StatementSender } from './stateme
 import { type Upsert, upsert } from './upserts.ts'
 import { insertReturning, readByKey, type ReturningContext } from './returning.ts'
 import { runForOrm } from './orm-statements.ts'
-import { refuseEarlierNumbers, refuseLastResults } from './last-results.ts'
+import { forgetNumbers, refuseEarlierNumbers, refuseLastResults } from './last-results.ts'
 import { statementOf } from './raw-sql.ts'
 import { changedRows, queryAllColumns, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { variablesOf } from './session-variables.ts'
@@ -218,7 +218,9 @@ class MethodExecution implements StatementSender {
     const orm = anyOrm === undefined ? undefined : ormOptionsFor('mysql', anyOrm, this.#options.name)
     if (orm?.savepoint !== undefined) {
       await this.#connection.run(parts.join(''), this.#run)
-      if (orm.savepoint === 'rollback') this.#metadataCheck.invalidate()
+      if (orm.savepoint !== 'rollback') return []
+      this.#metadataCheck.invalidate()
+      forgetNumbers(scope)
       return []
     }
     const statement = statementOf(parts, values, this.#options.name, this.#options.quote, this.#connection.state.sqlMode)

@@ -29,12 +29,15 @@ const oracleCall = new RegExp(String.raw`(${qualifiedName})\s*\.\s*(next|curr)va
 const sequenceCall = new RegExp(String.raw`(?<![\w$.])(?:(next|last)val\s*\(|(next|previous)\s+value\s+for)\s*(${qualifiedName})`, 'gi')
 const sequencesByScope = new WeakMap<object, Set<string>>()
 
+/** Call this after a failure that the scope survives, because the statement may have taken no number. */
+export const forgetNumbers = (scope: object): boolean => sequencesByScope.delete(scope)
+
 /** Returns true if the call at this index is certain to run: it begins a value of an inserted row, or an item of a SELECT without a table. */
 function isAlwaysRun(words: string, index: number): boolean {
   const unquoted = (text: string): string => text.replace(/`[^`]*`/g, 'name')
   const before = unquoted(words.slice(0, index))
   const depth = before.split('(').length - before.split(')').length
-  if (/^\s*(?:insert|replace)\b/i.test(before) && !/\b(?:select|update)\b/i.test(before))
+  if (/^\s*(?:insert|replace)\b/i.test(before) && !/\b(?:select|update|returning)\b/i.test(before))
     return depth === 1
       ? /\bvalues?\s*\(/i.test(before) && /[,(]\s*$/.test(before)
       : depth === 0 && /(?:\bset\s|,)[^=(),]+=\s*$/i.test(before)

@@ -16,7 +16,6 @@ import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
 import { type Programs, readPrograms } from '../catalog/program-summary.ts'
-import { lastNumberGuard } from '../catalog/sequence-readers.ts'
 import { programsVersionQuery } from '../catalog/stored-programs.ts'
 import { clearingStatements, fitsMysqlList, readVariableList, unsetValue, variableValuesQuery } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
@@ -108,6 +107,7 @@ export class SessionVariables {
 
   effectsOf({ method, table }: TableCall): Effects {
     const { mayRun, mayRunHidden, list } = this.#programs
+    this.#programs.searched.addNamedIn(table)
     const writes = method !== 'selectIn' && method !== 'selectKeys'
     return { mayAssign: mayRun(table, writes), mayRunHidden: list === null && mayRunHidden(table, writes) }
   }
@@ -137,6 +137,7 @@ export class SessionVariables {
   /** Like `enter`, for the `words` of an app's statement. */
   async enterSql(words: string, scope: object, connection: Connection, options: RunOptions): Promise<RunOptions> {
     const { list, mayRun, mayRunHidden, isMariadb, hasDynamicSql } = this.#programs
+    this.#programs.searched.addNamedIn(words)
     const tooLong = list === null || isMariadb || !words.includes('@') ? undefined : variablesIn(words).find((name) => !fitsMysqlList(name))
     if (tooLong !== undefined)
       throw new HeadraceError('statement-refused', `The name of the variable ${tooLong} has more than 64 bytes. Shorten it for MySQL.`)
@@ -261,8 +262,9 @@ export class SessionVariables {
   /** Like `check`, before the statements that commit or prepare a transaction. */
   async checkAndEnd(connection: Connection, options: RunOptions, statements: readonly string[]): Promise<void> {
     const programs = this.#programs
+    const isKnown = programs.isSettled && programs.searchedCount === programs.searched.others.size
     const guards =
-      programs.isMariadb && !programs.readsLastNumber ? [lastNumberGuard(programs.isSettled ? programs.migrationCount : null)] : []
+      programs.isMariadb && !programs.readsLastNumber ? [programs.searched.guard(isKnown ? programs.migrationCount : null)] : []
     try {
       await this.check(connection, options, [...guards, ...statements])
     } catch (error) {

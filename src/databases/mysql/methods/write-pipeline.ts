@@ -84,6 +84,8 @@ export class WritePipeline {
       isTraced = variables.record(effects, scope) || isTraced
     }
     if (usesVariables) variables.assigner = this
+    const scopeBefore = variables.lastScope
+    variables.lastScope = this
     try {
       await connection.run(text, { ...options, ...(isTraced && { isTraced }), shape: 'the writes of several commands' })
       variables.assigner = assigner
@@ -94,6 +96,7 @@ export class WritePipeline {
       // A lock timeout is repeated only if that takes no time.
       if (code !== 'sql-failed' && !(code === 'row-locked' && connection.state.lockWaitS === 0)) throw error
       await connection.run(rollback, options)
+      variables.lastScope = scopeBefore
     }
   }
 }

@@ -13,6 +13,7 @@ import type { MethodCall, TableCall } from '../../sql/database-method-calls.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
 import { hiddenTableCheckSql } from '../catalog/time-defaults.ts'
 import { cachedPart } from '../system-tables/statements.ts'
+import { deferredCheck } from './deferred-check.ts'
 import { callsLastId, discardLastIds } from './last-ids.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
@@ -38,7 +39,6 @@ export interface ScopeContext {
   readonly localSettings: () => Iterable<Setting>
 }
 
-export const checkAll = cachedPart('set constraints all immediate')
 export const closeCursors = cachedPart('close all')
 const deferAll = cachedPart('set constraints all deferred')
 /**
@@ -266,7 +266,7 @@ export class CommandScope {
   /** Returns the statements that end the transaction's last scope. The commit checks constraints, but only after the reset. */
   finalParts(): readonly PipelineStatement[] {
     const restore = this.#restoreParts()
-    return restore.length === 0 ? none : [checkAll, ...restore]
+    return restore.length === 0 ? none : [deferredCheck(this.#context.triggers.facts), ...restore]
   }
 
   /** Returns the guards (`trigger-summary.ts`) for the commit. Call it after `finalParts`. A coordinator's transaction needs none. */
@@ -293,6 +293,7 @@ export class CommandScope {
     const restore = this.#restoreParts()
     // Even a plain read may write, through a view.
     if (this.#writes.length === 0 && !this.#hasCalls) return restore
+    const checkAll = deferredCheck(this.#context.triggers.facts)
     if (hasDeferred) return [checkAll, closeCursors, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])]
     // Whatever may have changed a setting may also have run SET CONSTRAINTS.
     return [...(hasImmediate && restore.length > 0 ? [checkAll] : []), closeCursors, ...restore]
