@@ -44,7 +44,7 @@ import { isCatalogQuery } from '../sql/table-schema.ts'
 import { isPreparedWait } from './catalog/prepared-writers.ts'
 import { locksRowsOf } from './catalog/view-locks.ts'
 import { unlockedViewError } from '../sql/validate-sql-input.ts'
-import { deferredCheck } from './scopes/deferred-check.ts'
+import { deferredCheck, mayPostpone, postponedGuard, postponedQuery } from './scopes/deferred-check.ts'
 import { closeCursors, CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
@@ -343,10 +343,18 @@ export class PostgresBranch implements Branch {
    * shared one. PREPARE TRANSACTION always refuses them.
    */
   endTemporaryTables(isShared: boolean): void {
-    const { hasDeferred, hasImmediate } = this.#triggers.facts
+    const { facts } = this.#triggers
     // A deferred trigger may use such a table too.
-    const triggers = hasDeferred || hasImmediate ? [deferredCheck(this.#triggers.facts)] : []
-    this.#finalChecks = [...triggers, closeCursors, isShared ? temporaryTablesGuard : cachedPart('discard temp')]
+    const triggers = facts.hasDeferred || facts.hasImmediate ? [deferredCheck(facts)] : []
+    const guards = [temporaryTablesGuard, ...(mayPostpone(facts) ? [postponedGuard] : [])]
+    this.#finalChecks = [...triggers, closeCursors, ...(isShared ? guards : [cachedPart('discard temp')])]
+  }
+
+  /** Does for a database other than home what `postponedGuard` does for home. */
+  async keptScopesApart(): Promise<boolean> {
+    if (!mayPostpone(this.#triggers.facts)) return true
+    await this.#awaitRunning()
+    return this.#failure !== null || (await this.query([postponedQuery]))[0]?.rows[0]?.['is_postponed'] !== true
   }
 
   async savepoint(): Promise<void> {

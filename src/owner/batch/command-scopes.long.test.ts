@@ -279,6 +279,34 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     return app.query(outer, null)
   }
 
+  const billing = `create table signup (id int primary key); create table bill (id int, total int); create table line (id int, cents int);
+    create function bill() returns trigger language plpgsql as $$ begin
+      insert into bill values (new.id, 0); insert into line values (new.id, 100); return null;
+    end $$;
+    create function add_up() returns trigger language plpgsql as $$ begin
+      update bill set total = (select coalesce(sum(cents), 0) from line where id = new.id) where id = new.id; return null;
+    end $$;
+    create constraint trigger bill after insert on signup initially deferred for each row execute function bill();
+    create constraint trigger add_up after insert on bill initially deferred for each row execute function add_up()`
+
+  it.each([
+    ['run', false],
+    ['tables', false],
+    ['run', true],
+    ['tables', true],
+  ] as const)('fires a deferred trigger only after the one that has caused it (%s, other home: %s)', async (form, withFile) => {
+    const { batch, read } = await openShop(await open(billing), { tableNames: ['signup'], withFile })
+    expect(await batch(form, ...[1, 2, 3].map((id): Steps => [['signup', { id }]]))).toEqual([null, null, null])
+    expect(await read('select count(*) from bill where total = 100')).toBe(3)
+  })
+
+  it('refuses such triggers in a command with a setting', async () => {
+    const { batch } = await openShop(await open(billing))
+    const [signup, setting]: [Steps[number], string] = [['signup', { id: 1 }], "set local app.tenant = 'a'"]
+    expect(await batch('run', [setting, signup])).toEqual(['sql-failed'])
+    expect(await batch('run', ['select pg_sleep(0)', signup, 'select 1'], [setting, 'select 2'])).toEqual([1, 2])
+  })
+
   it.each(['run', 'tables'] as const)("defers the constraints of a deferred trigger's own writes (%s)", async (form) => {
     const schema = `${family}; create table signup (id int primary key);
       create function adopt() returns trigger language plpgsql as $$ begin

@@ -84,6 +84,8 @@ export class CommandScope {
   /** True if the scope has run a statement of the app. Even a plain read may change a setting, through a view or a policy. */
   #hasCalls = false
   #changesSettings = false
+  /** True if a statement has changed a setting itself, and not only called a function that may. */
+  #hasSetting = false
   #hasEnded = false
   #beganAtSavepoint = false
   #hadCallsAtSavepoint = false
@@ -164,6 +166,7 @@ export class CommandScope {
     this.#changesSettings = true
     const unreported = isSettingStatement(call.parts) ? 1 : 0
     this.#unreported += unreported
+    this.#hasSetting ||= unreported > 0
     const scopeWrites = this.#writes
     const path = { schemas: 'unknown' }
     this.#path = path
@@ -250,7 +253,7 @@ export class CommandScope {
     this.#path = usualPath
     this.#pathsByTable.clear()
     this.#unreported = 0
-    this.#changesSettings = false
+    this.#changesSettings = this.#hasSetting = false
     this.#hasEnded = false
     this.resolution = null
   }
@@ -266,7 +269,7 @@ export class CommandScope {
   /** Returns the statements that end the transaction's last scope. The commit checks constraints, but only after the reset. */
   finalParts(): readonly PipelineStatement[] {
     const restore = this.#restoreParts()
-    return restore.length === 0 ? none : [deferredCheck(this.#context.triggers.facts), ...restore]
+    return restore.length === 0 ? none : [deferredCheck(this.#context.triggers.facts, this.#hasSetting), ...restore]
   }
 
   /** Returns the guards (`trigger-summary.ts`) for the commit. Call it after `finalParts`. A coordinator's transaction needs none. */
@@ -293,7 +296,7 @@ export class CommandScope {
     const restore = this.#restoreParts()
     // Even a plain read may write, through a view.
     if (this.#writes.length === 0 && !this.#hasCalls) return restore
-    const checkAll = deferredCheck(this.#context.triggers.facts)
+    const checkAll = deferredCheck(this.#context.triggers.facts, this.#hasSetting)
     if (hasDeferred) return [checkAll, closeCursors, ...restore, deferAll, ...(hasImmediate ? [restoreImmediate] : [])]
     // Whatever may have changed a setting may also have run SET CONSTRAINTS.
     return [...(hasImmediate && restore.length > 0 ? [checkAll] : []), closeCursors, ...restore]

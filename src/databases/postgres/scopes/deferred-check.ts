@@ -1,32 +1,62 @@
-/** Checks the deferred constraints before the commit, as the commit would. */
+/**
+ * Checks the deferred constraints before the commit, as the commit would.
+ *
+ * At a commit, the writes of a deferred trigger are deferred in turn, but SET CONSTRAINTS checks them at once. So if such
+ * a write has fired another deferred trigger, or may have caused a refusal, the check is undone and *postponed*: only the
+ * commit itself can run it. The command must then be alone in its transaction.
+ */
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import { cachedPart } from '../system-tables/statements.ts'
 import type { TriggerFacts } from './trigger-summary.ts'
 
 const checkAll = cachedPart('set constraints all immediate')
 
-/**
- * At a commit, the writes of a deferred trigger are deferred in turn. SET CONSTRAINTS checks them at once, and so refuses
- * a child that is inserted before its parent. After a refusal, the triggers are therefore fired one by one. If that fails
- * too, the first error counts.
- *
- * The first SET makes the enclosing savepoint remember the modes. It would not restore those that only an inner block has set.
- */
-const checkWithTriggers = cachedPart(`/* the check of deferred constraints */ do $$ declare name text; begin
-  set constraints all deferred;
-  begin set constraints all immediate;
-  exception when integrity_constraint_violation or raise_exception then
-    begin
-      for name in select format('%s.%I', connamespace::regnamespace, conname) from pg_constraint
-        where contype = 't' and condeferred and has_schema_privilege(connamespace, 'usage') and not pg_is_other_temp_schema(connamespace)
-        group by connamespace, conname order by min(oid)
-      loop execute 'set constraints ' || name || ' immediate'; execute 'set constraints ' || name || ' deferred'; end loop;
-      set constraints all immediate;
-      return;
-    exception when integrity_constraint_violation or raise_exception then null; end;
-    raise;
-  end;
-end $$`)
+/** Counts the writes that fire the deferred triggers which meet the condition, even those that were undone. The bits of `tgtype` are the events. */
+const writeCount = (condition: string): string => `(select case when not current_setting('track_counts')::boolean then random() else
+    sum((tgtype & 4) * pg_stat_get_xact_tuples_inserted(tgrelid) + (tgtype & 8) * pg_stat_get_xact_tuples_deleted(tgrelid)
+      + (tgtype & 16) * pg_stat_get_xact_tuples_updated(tgrelid)) end from pg_trigger where tginitdeferred and ${condition})`
+const [ownWrites, allWrites] = [writeCount('not tgisinternal'), writeCount('true')]
 
-export const deferredCheck = ({ hasDeferred, checkedTables }: TriggerFacts): PipelineStatement =>
-  hasDeferred && checkedTables.length > 0 ? checkWithTriggers : checkAll
+/** A shared advisory lock marks a postponed check, because RESET ALL would clear a setting. The setting only saves work. */
+const markKey = 1_751_474_532
+const isPostponed = `exists (select from pg_locks
+  where locktype = 'advisory' and pid = pg_backend_pid() and (classid, objid, objsubid) = (0, ${markKey}, 1))`
+
+/** The first SET makes the enclosing savepoint remember the modes. It would not restore those that only an inner block has set. */
+const checkWithTriggers = (usesSettings: boolean): PipelineStatement =>
+  cachedPart(`/* the check of deferred constraints */ do $$ declare own float8; total float8; is_refused boolean := ${usesSettings}; begin
+  if (case current_setting('headrace.postponed', true) when 'on' then true when '' then ${isPostponed} end) then return; end if;
+  set constraints all deferred;
+  own := ${ownWrites}; total := ${allWrites};
+  begin
+    set constraints all immediate;
+    if own is not distinct from ${ownWrites} then return; end if;
+    is_refused := is_refused or exists (select from pg_class where relnamespace = pg_my_temp_schema());
+    raise sqlstate 'HR001';
+  exception when others then
+    if sqlstate <> 'HR001' and (sqlstate ~ '^(40|5)' or is_refused or total is not distinct from ${allWrites}) then raise; end if;
+  end;
+  if is_refused then raise feature_not_supported using
+    message = 'A deferred trigger fires another one, in a command that may use a setting or a temporary table. Make one trigger immediate';
+  end if;
+  perform pg_advisory_xact_lock_shared(${markKey}), set_config('headrace.postponed', 'on', true);
+end $$`)
+const [plainCheck, checkWithSettings] = [checkWithTriggers(false), checkWithTriggers(true)]
+
+export const mayPostpone = ({ hasDeferred, checkedTables }: TriggerFacts): boolean => hasDeferred && checkedTables.length > 0
+
+/** Settings and temporary tables end before the commit, so a check that may need them is refused instead of being postponed. */
+export function deferredCheck(facts: TriggerFacts, hasSetting = false): PipelineStatement {
+  if (!mayPostpone(facts)) return checkAll
+  return hasSetting || facts.changesSettings ? checkWithSettings : plainCheck
+}
+
+/** Returns `is_postponed`. */
+export const postponedQuery: PipelineStatement = { ...cachedPart(`select ${isPostponed} as is_postponed`), rows: true }
+
+export const postponedGuard: PipelineStatement = {
+  ...cachedPart(
+    `select (case when ${isPostponed} then 'a command whose deferred triggers fire others must commit alone' else '1' end)::int`,
+  ),
+  rows: true,
+}
