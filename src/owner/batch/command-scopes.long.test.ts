@@ -300,6 +300,31 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     expect(await read('select count(*) from bill where total = 100')).toBe(3)
   })
 
+  it('refuses such triggers if one may read an id from their undone first run', async () => {
+    const { submit } = await openShop(await open(`${billing}; create function peek() returns bigint language sql as 'select lastval()'`))
+    expect(await submit('run', [['signup', { id: 1 }]])).toBe('sql-failed')
+  })
+
+  it('keeps an immediate trigger immediate when the commit fires such triggers', async () => {
+    const schema = `${billing}; create table seen (lines int);
+      create function look() returns trigger language plpgsql as $$ begin insert into seen select count(*) from line; return null; end $$;
+      create constraint trigger look after insert on bill deferrable for each row execute function look()`
+    const { submit, read } = await openShop(await open(schema))
+    await submit('run', [['signup', { id: 1 }]])
+    expect(await read('select lines from seen')).toBe(0)
+  })
+
+  it('gives a deferred trigger that catches errors no false violation', async () => {
+    const schema = `${family}; create table signup (id int primary key);
+      create function adopt() returns trigger language plpgsql as $$ begin
+        insert into child values (new.id, new.id); insert into parent values (new.id); return null;
+      exception when others then return null; end $$;
+      create constraint trigger adopt after insert on signup initially deferred for each row execute function adopt()`
+    const { batch, read } = await openShop(await open(schema))
+    await batch('run', [['signup', { id: 1 }]], [['signup', { id: 2 }]])
+    expect(await read('select count(*) from child')).toBe(2)
+  })
+
   it('refuses such triggers in a command with a setting', async () => {
     const { batch } = await openShop(await open(billing))
     const [signup, setting]: [Steps[number], string] = [['signup', { id: 1 }], "set local app.tenant = 'a'"]

@@ -13,7 +13,7 @@ import type { MethodCall, TableCall } from '../../sql/database-method-calls.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
 import { hiddenTableCheckSql } from '../catalog/time-defaults.ts'
 import { cachedPart } from '../system-tables/statements.ts'
-import { deferredCheck } from './deferred-check.ts'
+import { deferredCheck, restoreImmediate } from './deferred-check.ts'
 import { callsLastId, discardLastIds } from './last-ids.ts'
 import { type NameResolution, nameResolutionOf, nameResolutionQuery } from './name-resolution.ts'
 import { restoreParts, type Setting } from './restore-settings.ts'
@@ -41,15 +41,6 @@ export interface ScopeContext {
 
 export const closeCursors = cachedPart('close all')
 const deferAll = cachedPart('set constraints all deferred')
-/**
- * PostgreSQL cannot return constraints to their initial mode, so the immediate constraints are named one by one. A
- * name that a deferred constraint of the same schema also has is left out, because it would match both.
- */
-const restoreImmediate = cachedPart(`do $$ declare names text := (select string_agg(name, ', ') from (
-  select format('%s.%I', connamespace::regnamespace, conname) as name from pg_constraint
-  where condeferrable and has_schema_privilege(connamespace, 'usage') and not pg_is_other_temp_schema(connamespace)
-  group by connamespace, conname having not bool_or(condeferred)) as immediate);
-begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end $$`)
 
 const checkPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: true, phase: 'statement' })
 

@@ -2,14 +2,25 @@
  * Checks the deferred constraints before the commit, as the commit would.
  *
  * At a commit, the writes of a deferred trigger are deferred in turn, but SET CONSTRAINTS checks them at once. So if such
- * a write has fired another deferred trigger, or may have caused a refusal, the check is undone and *postponed*: only the
+ * a write may have fired another deferred trigger, or caused an error, the check is undone and *postponed*: only the
  * commit itself can run it. The command must then be alone in its transaction.
  */
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import { cachedPart } from '../system-tables/statements.ts'
-import type { TriggerFacts } from './trigger-summary.ts'
+import { type TriggerFacts, triggerCatchesErrorsSql } from './trigger-summary.ts'
 
 const checkAll = cachedPart('set constraints all immediate')
+
+/**
+ * PostgreSQL cannot return constraints to their initial mode, so the immediate constraints are named one by one. A
+ * name that a deferred constraint of the same schema also has is left out, because it would match both.
+ */
+const restoreImmediateBlock = `declare names text := (select string_agg(name, ', ') from (
+  select format('%s.%I', connamespace::regnamespace, conname) as name from pg_constraint
+  where condeferrable and has_schema_privilege(connamespace, 'usage') and not pg_is_other_temp_schema(connamespace)
+  group by connamespace, conname having not bool_or(condeferred)) as immediate);
+begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end`
+export const restoreImmediate = cachedPart(`do $$ ${restoreImmediateBlock} $$`)
 
 /** Counts the writes that fire the deferred triggers which meet the condition, even those that were undone. The bits of `tgtype` are the events. */
 const writeCount = (condition: string): string => `(select case when not current_setting('track_counts')::boolean then random() else
@@ -24,31 +35,34 @@ const isPostponed = `exists (select from pg_locks
 
 /** The first SET makes the enclosing savepoint remember the modes. It would not restore those that only an inner block has set. */
 const checkWithTriggers = (usesSettings: boolean): PipelineStatement =>
-  cachedPart(`/* the check of deferred constraints */ do $$ declare own float8; total float8; is_refused boolean := ${usesSettings}; begin
+  cachedPart(`/* the check of deferred constraints */ do $check$ declare own float8; total float8; is_refused boolean := ${usesSettings}; begin
   if (case current_setting('headrace.postponed', true) when 'on' then true when '' then ${isPostponed} end) then return; end if;
   set constraints all deferred;
   own := ${ownWrites}; total := ${allWrites};
   begin
     set constraints all immediate;
-    if own is not distinct from ${ownWrites} then return; end if;
+    if own is not distinct from ${ownWrites} then
+      if total is not distinct from ${allWrites} then return; elsif not ${triggerCatchesErrorsSql} then return; end if;
+    end if;
     is_refused := is_refused or exists (select from pg_class where relnamespace = pg_my_temp_schema());
     raise sqlstate 'HR001';
   exception when others then
     if sqlstate <> 'HR001' and (sqlstate ~ '^(40|5)' or is_refused or total is not distinct from ${allWrites}) then raise; end if;
   end;
   if is_refused then raise feature_not_supported using
-    message = 'A deferred trigger fires another one, in a command that may use a setting or a temporary table. Make one trigger immediate';
+    message = 'A deferred trigger writes a table that has a deferred trigger or constraint, and may depend on a setting, a temporary table or currval. Make the trigger immediate';
   end if;
+  ${restoreImmediateBlock};
   perform pg_advisory_xact_lock_shared(${markKey}), set_config('headrace.postponed', 'on', true);
-end $$`)
+end $check$`)
 const [plainCheck, checkWithSettings] = [checkWithTriggers(false), checkWithTriggers(true)]
 
 export const mayPostpone = ({ hasDeferred, checkedTables }: TriggerFacts): boolean => hasDeferred && checkedTables.length > 0
 
-/** Settings and temporary tables end before the commit, so a check that may need them is refused instead of being postponed. */
+/** Settings and temporary tables end before the commit, and undoing a check does not restore the last ids. So a check that may need them is refused instead of being postponed. */
 export function deferredCheck(facts: TriggerFacts, hasSetting = false): PipelineStatement {
   if (!mayPostpone(facts)) return checkAll
-  return hasSetting || facts.changesSettings ? checkWithSettings : plainCheck
+  return hasSetting || facts.changesSettings || facts.readsLastId ? checkWithSettings : plainCheck
 }
 
 /** Returns `is_postponed`. */

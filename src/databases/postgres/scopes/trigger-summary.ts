@@ -83,6 +83,11 @@ const usesRows = String.raw`(case when prosrc = '' then to_jsonb(p) ->> 'prosqlb
   else prosrc ~* '"|\m(execute|nextval|currval|lastval|last_value)\M' or exists (select from regexp_split_to_table(lower(prosrc), '[^\w$]+') as word
     where (select true from pg_class where relname = word::name and relkind in ('r', 'p', 'v', 'm', 'f') limit 1)) end)`
 
+/** True if a trigger may catch an error. Only PL/pgSQL's way to do so is known. */
+export const triggerCatchesErrorsSql = `exists (${withReaching(
+  String.raw`(prosrc ~* '\mexception(\s|--[^\n]*|/\*.*\*/)+when\M' or prolang not in (12, 13, 14, (select oid from pg_language where lanname = 'plpgsql')))`,
+)} select from reaching where oid in (select tgfoid from pg_trigger))`
+
 /** An array with the user's functions that may read or write rows. */
 export const rowUsersSql = `array(${withReaching(usesRows)} select oid from reaching)`
 
