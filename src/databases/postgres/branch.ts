@@ -44,7 +44,7 @@ import { isCatalogQuery } from '../sql/table-schema.ts'
 import { isPreparedWait } from './catalog/prepared-writers.ts'
 import { locksRowsOf } from './catalog/view-locks.ts'
 import { unlockedViewError } from '../sql/validate-sql-input.ts'
-import { deferredCheck, mayPostpone, postponedGuard, postponedQuery } from './scopes/deferred-check.ts'
+import { deferredCheck, postponedGuard, postponedQuery } from './scopes/deferred-check.ts'
 import { closeCursors, CommandScope, type ObservedStatement } from './scopes/command-scope.ts'
 import { catalogFor } from './scopes/name-resolution.ts'
 import type { Setting } from './scopes/restore-settings.ts'
@@ -346,13 +346,13 @@ export class PostgresBranch implements Branch {
     const { facts } = this.#triggers
     // A deferred trigger may use such a table too.
     const triggers = facts.hasDeferred || facts.hasImmediate ? [deferredCheck(facts)] : []
-    const guards = [temporaryTablesGuard, ...(mayPostpone(facts) ? [postponedGuard] : [])]
+    const guards = [temporaryTablesGuard, ...(facts.hasOwnDeferrable ? [postponedGuard] : [])]
     this.#finalChecks = [...triggers, closeCursors, ...(isShared ? guards : [cachedPart('discard temp')])]
   }
 
   /** Does for a database other than home what `postponedGuard` does for home. */
   async keptScopesApart(): Promise<boolean> {
-    if (!mayPostpone(this.#triggers.facts)) return true
+    if (!this.#triggers.facts.hasOwnDeferrable) return true
     await this.#awaitRunning()
     return this.#failure !== null || (await this.query([postponedQuery]))[0]?.rows[0]?.['is_postponed'] !== true
   }

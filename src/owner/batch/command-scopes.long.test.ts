@@ -300,6 +300,24 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     expect(await read('select count(*) from bill where total = 100')).toBe(3)
   })
 
+  it('notices such triggers at once after a migration', async () => {
+    const shop = await open(family)
+    const { submit, read } = await openShop(shop)
+    await submit('run', [['parent', { id: 1 }]])
+    const client = new pg.Client(String(shop.options['url']))
+    await client.connect()
+    await client.query(billing)
+    await client.end()
+    await submit('run', [['signup', { id: 1 }]])
+    expect(await read('select total from bill')).toBe(100)
+  })
+
+  it('refuses such triggers if a function has deferred them', async () => {
+    const defer = "create function defer() returns void language plpgsql as 'begin set constraints all deferred; end'"
+    const { submit } = await openShop(await open(`${billing.replaceAll('initially deferred', 'deferrable')}; ${defer}`))
+    expect(await submit('run', ['select defer()', ['signup', { id: 1 }]])).toBe('sql-failed')
+  })
+
   it('refuses such triggers if one may read an id from their undone first run', async () => {
     const { submit } = await openShop(await open(`${billing}; create function peek() returns bigint language sql as 'select lastval()'`))
     expect(await submit('run', [['signup', { id: 1 }]])).toBe('sql-failed')

@@ -166,6 +166,15 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect([...(await shop.alone(...searches)), ...(await shop.alone(...searches))]).toEqual(['ann', 'bob', 'ann', 'bob'])
   })
 
+  it('keeps a temporary function from the next command', async () => {
+    const shop = await start('postgres', tables('int'))
+    const create = running(
+      "do $$ begin create function pg_temp.own() returns int language sql as 'select 1'; end $$",
+      'select pg_temp.own()',
+    )
+    expect(await shop.alone(create, create)).toEqual([1, 1])
+  })
+
   it("gives a cascade's trigger no other command's last id", async () => {
     const { handle, runExternal } = await openDatabase(
       'postgres',

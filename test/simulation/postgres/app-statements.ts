@@ -56,8 +56,15 @@ const startupStatements: readonly (readonly [RegExp, (session: Session, values: 
   [
     /^select coalesce\(bool_or\(tginitdeferred\)/,
     () =>
-      rowsOf('has_deferred:bool has_immediate:bool changes_settings:bool reads_last_id:bool checked_tables:text', [
-        { has_deferred: false, has_immediate: false, changes_settings: false, reads_last_id: false, checked_tables: '[]' },
+      rowsOf('has_deferred:bool has_immediate:bool has_own_deferrable:bool changes_settings:bool reads_last_id:bool checked_tables:text', [
+        {
+          has_deferred: false,
+          has_immediate: false,
+          has_own_deferrable: false,
+          changes_settings: false,
+          reads_last_id: false,
+          checked_tables: '[]',
+        },
       ]),
   ],
   [/^select \(case when pg_my_temp_schema/, () => rowsOf('int4:int', [{ int4: 1 }])],

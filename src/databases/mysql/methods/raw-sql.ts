@@ -188,7 +188,7 @@ function onlyReads(words: string): boolean {
 }
 
 /** What else precedes a parenthesis in ordinary writes. */
-const builtInWriteCalls = functionCallPattern('value index uuid last_insert_id row_count json_set')
+const builtInWriteCalls = functionCallPattern('value index uuid last_insert_id row_count found_rows json_set')
 const columnList = /\binto\s+(?:`[^`]+`|[\w$\u0080-\uffff]+)\s*\(/i
 
 /** Returns true if the statement may call a procedure or a function that is not built in. */

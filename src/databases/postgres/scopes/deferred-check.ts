@@ -22,10 +22,11 @@ const restoreImmediateBlock = `declare names text := (select string_agg(name, ',
 begin if names is not null then execute 'set constraints ' || names || ' immediate'; end if; end`
 export const restoreImmediate = cachedPart(`do $$ ${restoreImmediateBlock} $$`)
 
-/** Counts the writes that fire the deferred triggers which meet the condition, even those that were undone. The bits of `tgtype` are the events. */
+/** Counts the writes that fire the deferrable triggers which meet the condition, even those that were undone. The bits of `tgtype` are the events. */
 const writeCount = (condition: string): string => `(select case when not current_setting('track_counts')::boolean then random() else
-    sum((tgtype & 4) * pg_stat_get_xact_tuples_inserted(tgrelid) + (tgtype & 8) * pg_stat_get_xact_tuples_deleted(tgrelid)
-      + (tgtype & 16) * pg_stat_get_xact_tuples_updated(tgrelid)) end from pg_trigger where tginitdeferred and ${condition})`
+    sum((events & 4) * pg_stat_get_xact_tuples_inserted(tgrelid) + (events & 8) * pg_stat_get_xact_tuples_deleted(tgrelid)
+      + (events & 16) * pg_stat_get_xact_tuples_updated(tgrelid)) end
+  from (select tgrelid, bit_or(tgtype) as events from pg_trigger where tgdeferrable and ${condition} group by tgrelid) as watched)`
 const [ownWrites, allWrites] = [writeCount('not tgisinternal'), writeCount('true')]
 
 /** A shared advisory lock marks a postponed check, because RESET ALL would clear a setting. The setting only saves work. */
@@ -57,11 +58,9 @@ const checkWithTriggers = (usesSettings: boolean): PipelineStatement =>
 end $check$`)
 const [plainCheck, checkWithSettings] = [checkWithTriggers(false), checkWithTriggers(true)]
 
-export const mayPostpone = ({ hasDeferred, checkedTables }: TriggerFacts): boolean => hasDeferred && checkedTables.length > 0
-
 /** Settings and temporary tables end before the commit, and undoing a check does not restore the last ids. So a check that may need them is refused instead of being postponed. */
 export function deferredCheck(facts: TriggerFacts, hasSetting = false): PipelineStatement {
-  if (!mayPostpone(facts)) return checkAll
+  if (!facts.hasOwnDeferrable) return checkAll
   return hasSetting || facts.changesSettings || facts.readsLastId ? checkWithSettings : plainCheck
 }
 

@@ -99,6 +99,7 @@ const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
 const viewsVersionSql = `concat(${rowVersions('pg_rewrite', 'oid >= 16384')})`
 
 const isImmediate = 'tgdeferrable and not tginitdeferred'
+const isOwnDeferrable = 'tgdeferrable and not tgisinternal'
 const checkedTableIds = 'select distinct tgrelid from pg_trigger where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0)'
 const checkedTablesSql = `(select coalesce(jsonb_agg(distinct lower(relname)), '[]') from pg_class where oid = any(array(${checkedTableIds})))`
 
@@ -112,6 +113,7 @@ function factsSql(known: TriggerFacts): string {
   const ifChanged = (value: boolean, sql: string): string =>
     `case when version = ${literal(known.settingsVersion)} then ${value} else ${sql} end`
   return `select coalesce(bool_or(tginitdeferred), false) as has_deferred, coalesce(bool_or(${isImmediate}), false) as has_immediate,
+  coalesce(bool_or(${isOwnDeferrable}), false) as has_own_deferrable,
   bool_or(changes) as changes_settings, bool_or(reads) as reads_last_id, min(version) as settings_version,
   ${viewsVersionSql} as views_version, ${checkedTablesSql}::text as checked_tables
 from (select *, ${ifChanged(known.readsLastId, readsLastIdSql('changes'))} as reads
@@ -125,6 +127,8 @@ export interface TriggerFacts {
   readonly hasDeferred: boolean
   /** True if a constraint is DEFERRABLE INITIALLY IMMEDIATE, or if that is not known yet. */
   readonly hasImmediate: boolean
+  /** True if a constraint trigger is deferrable. */
+  readonly hasOwnDeferrable: boolean
   /** True if a function changes a setting, and a trigger, a view or a table's expression may call it. */
   readonly changesSettings: boolean
   /** See `last-ids.ts`. */
@@ -138,7 +142,8 @@ export interface TriggerFacts {
 /** Builds the guard for these facts. It covers `checkedTables` only on request, because every new table may extend that list. */
 export function guardSql(facts: TriggerFacts, coversCheckedTables: boolean): string {
   const { hasDeferred, hasImmediate, changesSettings, readsLastId, settingsVersion, checkedTables } = facts
-  const isUnexpected = `${hasDeferred ? 'false' : 'tginitdeferred'} or ${hasImmediate ? 'false' : isImmediate}`
+  const isUnexpected = `${hasDeferred ? 'false' : 'tginitdeferred'} or ${hasImmediate ? 'false' : isImmediate}
+    or ${facts.hasOwnDeferrable ? 'false' : isOwnDeferrable}`
   const conditions = [`not exists (select from pg_trigger where ${isUnexpected})`]
   if (coversCheckedTables) conditions.push(`${checkedTablesSql} <@ ${literal(JSON.stringify(checkedTables))}::jsonb`)
   const hasNewView = `${viewsVersionSql} <> ${literal(facts.viewsVersion)}`
@@ -155,6 +160,7 @@ export class TriggerSummary {
   facts: TriggerFacts = {
     hasDeferred: true,
     hasImmediate: true,
+    hasOwnDeferrable: false,
     changesSettings: false,
     readsLastId: false,
     settingsVersion: '',
@@ -198,6 +204,7 @@ export class TriggerSummary {
     this.facts = {
       hasDeferred: row['has_deferred'] === true,
       hasImmediate: row['has_immediate'] === true,
+      hasOwnDeferrable: row['has_own_deferrable'] === true,
       changesSettings: row['changes_settings'] === true,
       readsLastId: row['reads_last_id'] === true,
       settingsVersion: String(row['settings_version']),

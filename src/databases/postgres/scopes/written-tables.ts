@@ -21,11 +21,12 @@ export const hasWrittenPart: PipelineStatement = {
 }
 
 /**
- * Fails if the transaction has written a temporary table. Only a commit runs such a table's ON COMMIT action, and the
+ * Fails if the transaction has written a temporary table, or if the session has any temporary object. Only a commit runs such a table's ON COMMIT action, and the
  * catalog does not show the action. So in a batch, one command's rows would reach the next command.
  */
 export const temporaryTablesGuard: PipelineStatement = {
   text: `select (case when pg_my_temp_schema() = 0 then '1' when exists (${ownLocks} and ${isWriteLock} and coalesce(relpersistence, 't') = 't')
+    or exists (select from pg_depend where refclassid = 'pg_namespace'::regclass and refobjid = pg_my_temp_schema())
     then 'a command that writes a temporary table must commit alone' else '1' end)::int`,
   values: [],
   cacheable: true,
