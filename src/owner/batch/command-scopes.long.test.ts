@@ -300,6 +300,15 @@ describe.skipIf(noPostgres !== null)(`settings on PostgreSQL${skipSuffix(noPostg
     expect(await read('select count(*) from bill where total = 100')).toBe(3)
   })
 
+  it('notices such a trigger on a partition, which is marked as internal before PostgreSQL 15', async () => {
+    const partitioned = billing.replace('total int);', 'total int) partition by list (id); create table part partition of bill default;')
+    const { submit, read } = await openShop(
+      await open(`${partitioned}; update pg_trigger set tgisinternal = true where tgrelid = 'part'::regclass`),
+    )
+    await submit('run', [['signup', { id: 1 }]])
+    expect(await read('select total from bill')).toBe(100)
+  })
+
   it('notices such triggers at once after a migration', async () => {
     const shop = await open(family)
     const { submit, read } = await openShop(shop)

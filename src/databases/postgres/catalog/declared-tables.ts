@@ -16,6 +16,7 @@ import { changesSettingsSql, readHasEffectsSql, rowUsersSql } from '../scopes/tr
 import { literal } from '../methods/values.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
+import { isOwnTrigger } from './own-triggers.ts'
 
 const namesIn = (table: string, numbers: string): string =>
   `array(select attname from unnest(${numbers}) with ordinality k (n, place) join pg_attribute on attrelid = ${table} and attnum = n order by place)`
@@ -37,10 +38,10 @@ const functionMayWrite = String.raw`case (select lanname from pg_language where 
 
 /** True if a write to the table `t` may run statements that write other rows. */
 const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}`)}
-  or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal and ${functionMayWrite}))`
+  or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and ${isOwnTrigger} and ${functionMayWrite}))`
 
 /** True if a trigger of the table `t` calls a function in its condition, or has a query in its source. */
-const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal
+const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and ${isOwnTrigger}
   and (tgqual::text like '%{FUNCEXPR %' or prosrc ~* '\m(select|perform|table|(?<!distinct )from)\M' or prosrc ~* ${settingSourcePattern}))`
 
 /** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any function. */
@@ -98,7 +99,7 @@ const writesPerStatement = `exists (select from pg_trigger join pg_proc f on f.o
   where tgrelid = any(oids) and tgtype & ${perRow} = 0 and tgtype & ${onInsert | onDelete | onUpdate} <> 0 and ${functionMayWrite})`
 
 /** True if a trigger of the table `t` may notice the order of the writes. */
-const triggerNeedsOrder = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and not tgisinternal
+const triggerNeedsOrder = String.raw`exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and ${isOwnTrigger}
   and (${functionMayWrite} or tgqual::text like '%{FUNCEXPR %'
     or prosrc ~* '\m((next|curr|last|set)val|(clock|statement)_timestamp|timeofday|uuidv7|(pg_)?notify)\M'))`
 
@@ -158,7 +159,7 @@ const describeQuery = (
   'isLockable', has_any_column_privilege(t.oid, 'update'),
   'cascades', exists (select from pg_constraint where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
   'deferred', case when exists (select from pg_trigger where tginitdeferred)
-      and (${writesOtherRows} or ${triggerMayQuery} or exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal) and ${hasHiddenCall}) then 'triggers'
+      and (${writesOtherRows} or ${triggerMayQuery} or exists (select from pg_trigger where tgrelid = any(oids) and ${isOwnTrigger}) and ${hasHiddenCall}) then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'changesSettings', ${writeChangesSettings},
@@ -171,7 +172,7 @@ const describeQuery = (
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
     or ${callsOwnFunction(policiesOf('t.oid'))}),
   'sideEffects', case
-    when exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal) then 'has triggers'
+    when exists (select from pg_trigger where tgrelid = any(oids) and ${isOwnTrigger}) then 'has triggers'
     when relkind = 'p' or relhassubclass or exists (select from pg_inherits where inhrelid = t.oid) then 'is partitioned or inherited'
     when relkind <> 'r' or relhasrules then 'is a view, a foreign table or a table with rules'
     when relrowsecurity then 'has row-level security'

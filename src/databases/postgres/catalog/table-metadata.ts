@@ -10,6 +10,7 @@ import { type ColumnConstraints, type ConstraintTexts, constraintsOf } from './c
 import { valueTypeOf } from './declared-tables.ts'
 import { familyOf } from './table-version.ts'
 import { quoteTableName } from '../../../std/text/sql-names.ts'
+import { isOwnTrigger } from './own-triggers.ts'
 
 export interface ColumnType {
   /**
@@ -98,7 +99,7 @@ export function definitionChecksum(oid: string, hasDomains: boolean, hasChildren
   const parts = [
     `select distinct case contype when 'c' then ${checkHash} else hashtext(conkey::text) end from pg_constraint where conrelid = ${tables} and contype in ('c', 'f')`,
     `select distinct hashtext(concat(indkey, indisprimary, indpred is null)) from pg_index where indrelid = ${tables} and (indisunique or indisexclusion)`,
-    `select distinct tgtype from pg_trigger where tgrelid = ${tables} and not tgisinternal`,
+    `select distinct tgtype from pg_trigger where tgrelid = ${tables} and ${isOwnTrigger}`,
     `select hashtext(concat(relhasrules, relrowsecurity, ${hasChildren ? 'true' : 'relhassubclass'})) from pg_class where oid = ${oid}`,
     `select hashtext(concat(attnum, attnotnull, attgenerated <> '' or attidentity = 'a', case when atttypid in (${roundedTypeOids}) then atttypmod end)) from pg_attribute where attrelid = ${oid} and attnum > 0 and (attnotnull or attgenerated <> '' or atttypid in (${roundedTypeOids}))`,
   ]
@@ -120,7 +121,7 @@ const constraintsQuery = `with tables as (select ${familyOf('to_regclass($1)')} 
     'exclusions', array(select substring(pg_get_indexdef(indexrelid) from ' USING .*') from pg_index where indrelid = any(oids) and indisexclusion),
     'isView', exists (select from pg_class where oid = any(oids) and relkind = 'v'),
     'seesEveryUpdate', exists (select from pg_class where oid = any(oids) and (relhasrules or relkind = 'f'))
-      or exists (select from pg_trigger where tgrelid = any(oids) and not tgisinternal and tgtype & 16 <> 0)) from tables`
+      or exists (select from pg_trigger where tgrelid = any(oids) and ${isOwnTrigger} and tgtype & 16 <> 0)) from tables`
 
 const hasChildrenSql = '(select relhassubclass from pg_class where oid = to_regclass($1))'
 

@@ -2,6 +2,7 @@
  * Builds the SQL expressions that change whenever a table's definition changes. Every such change adds, removes or
  * rewrites one of the catalog rows below, and a rewritten row has a new `xmin`.
  */
+import { isOwnTrigger } from './own-triggers.ts'
 
 /** Builds an array with the OIDs of a table, of its partitions and of the tables that inherit from it, at any depth. */
 export const familyOf = (oid: string): string =>
@@ -84,8 +85,8 @@ const isOnLastingTable = `tgrelid not in ${temporaryTables}`
  * policy, view and domain. A change then makes `scopes/trigger-summary.ts` current again, before an unchecked command can commit.
  */
 export const triggersVersionSql = `concat_ws(' ', '${triggersMark}',
-  ${rowVersions('pg_trigger', `(tgdeferrable or tgconstraint <> 0 and not tgisinternal) and ${isOnLastingTable}`)},
-  (select sum(distinct tgfoid::bigint) from pg_trigger where not tgisinternal and ${isOnLastingTable}),
+  ${rowVersions('pg_trigger', `(tgdeferrable or tgconstraint <> 0 and ${isOwnTrigger}) and ${isOnLastingTable}`)},
+  (select sum(distinct tgfoid::bigint) from pg_trigger where ${isOwnTrigger} and ${isOnLastingTable}),
   ${rowVersions('pg_constraint', 'contypid > 0')}, ${rowVersions('pg_operator', 'oid >= 16384')}, ${rowVersions('pg_cast', 'oid >= 16384')},
   ${rowVersions('pg_policy', `polrelid not in ${temporaryTables}`)},
   ${rowVersions('pg_rewrite', `oid >= 16384 and ev_class not in ${temporaryTables}`)},

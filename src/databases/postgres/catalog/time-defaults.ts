@@ -13,6 +13,7 @@ import {
 import type { TableCall } from '../../sql/database-method-calls.ts'
 import type { TimeDefault } from '../../table-contract.ts'
 import { literal } from '../methods/values.ts'
+import { isOwnTrigger } from './own-triggers.ts'
 
 /** Matches a reading of the clock, as the server prints it. It also matches quoted text, so that no reading is found inside. */
 const quotedOrClock =
@@ -67,7 +68,7 @@ export function hiddenTableCheckSql(call: TableCall): string | null {
   const factsOf = (oid: string): string => `select attname, atttypid, atttypmod, pg_get_expr(adbin, adrelid), relkind,
       array(select conname from pg_constraint where conrelid = attrelid and contype = 'c' order by 1),
       array(select polname from pg_policy where polrelid = attrelid order by 1),
-      exists (select from pg_trigger where tgrelid = attrelid and not tgisinternal)
+      exists (select from pg_trigger where tgrelid = attrelid and ${isOwnTrigger})
     from pg_attribute join pg_class t on t.oid = attrelid left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
     where attrelid = ${oid} and attname in (${columns.join()})`
   const [described, meant] = [`${call.options.schema?.identity}::oid`, `to_regclass(${literal(quoteTableName(call.table))})`]

@@ -8,6 +8,7 @@
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import { cachedPart } from '../system-tables/statements.ts'
 import { type TriggerFacts, triggerCatchesErrorsSql } from './trigger-summary.ts'
+import { isOwnTrigger } from '../catalog/own-triggers.ts'
 
 const checkAll = cachedPart('set constraints all immediate')
 
@@ -27,7 +28,7 @@ const writeCount = (condition: string): string => `(select case when not current
     sum((events & 4) * pg_stat_get_xact_tuples_inserted(tgrelid) + (events & 8) * pg_stat_get_xact_tuples_deleted(tgrelid)
       + (events & 16) * pg_stat_get_xact_tuples_updated(tgrelid)) end
   from (select tgrelid, bit_or(tgtype) as events from pg_trigger where tgdeferrable and ${condition} group by tgrelid) as watched)`
-const [ownWrites, allWrites] = [writeCount('not tgisinternal'), writeCount('true')]
+const [ownWrites, allWrites] = [writeCount(isOwnTrigger), writeCount('true')]
 
 /** A shared advisory lock marks a postponed check, because RESET ALL would clear a setting. The setting only saves work. */
 const markKey = 1_751_474_532

@@ -12,6 +12,7 @@ import { rowVersions } from '../catalog/table-version.ts'
 import { literal } from '../methods/values.ts'
 import { lastIdFunctions, readsLastIdSql, viewCalls } from './last-ids.ts'
 import { setConfigPattern, settingExpressionsSql, settingSourcePattern } from './setting-statements.ts'
+import { isOwnTrigger } from '../catalog/own-triggers.ts'
 
 /** The facts are read again after this time, so that a dropped trigger stops costing statements. */
 const maxAgeMs = 5_000
@@ -55,7 +56,7 @@ const withReaching = (condition: string): string => String.raw`with recursive ow
 const calledBy = (catalogs: string): string =>
   `array(select refobjid from pg_depend where refclassid = 'pg_proc'::regclass and classid = any('{${catalogs},pg_operator,pg_cast}'::regclass[]))`
 
-const hasOwnTriggers = 'exists (select from pg_trigger where not tgisinternal)'
+const hasOwnTriggers = `exists (select from pg_trigger where ${isOwnTrigger})`
 const setConfigId = "'pg_catalog.set_config'::regproc::oid"
 const hasSettingView = viewCalls([setConfigId])
 
@@ -99,8 +100,8 @@ const settingsVersionSql = `concat_ws(' ', ${hasOwnTriggers},
 const viewsVersionSql = `concat(${rowVersions('pg_rewrite', 'oid >= 16384')})`
 
 const isImmediate = 'tgdeferrable and not tginitdeferred'
-const isOwnDeferrable = 'tgdeferrable and not tgisinternal'
-const checkedTableIds = 'select distinct tgrelid from pg_trigger where tgconstraint <> 0 and (not tgisinternal or tgconstrrelid = 0)'
+const isOwnDeferrable = `tgdeferrable and ${isOwnTrigger}`
+const checkedTableIds = `select distinct tgrelid from pg_trigger where tgconstraint <> 0 and (${isOwnTrigger} or tgconstrrelid = 0)`
 const checkedTablesSql = `(select coalesce(jsonb_agg(distinct lower(relname)), '[]') from pg_class where oid = any(array(${checkedTableIds})))`
 
 /** Returns `written`, which changes whenever the transaction writes one of the `checkedTables`, or always if the server does not count. */
