@@ -8,8 +8,8 @@
  * app's statements and from the bodies of stored programs. A reset also restores some settings, which a program may change.
  *
  * A *check* finds what the resets have missed: a program that is too new to be known, a hidden program whose variables
- * are not listed, another setting, or a temporary table. The
- * session is then *spoiled*. It is closed, and a batch that has shared it is split.
+ * are not listed, another setting, or a temporary table. The session is then *spoiled*. It is closed, and a batch that has
+ * shared it is split.
  */
 import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
