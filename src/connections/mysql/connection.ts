@@ -83,8 +83,9 @@ export interface ConnectionState {
   trustedUntil: number
   /** True if the optimizer trace is on. Null while that is unknown. */
   isTraced: boolean | null
-  /** The values that the session's settings should have, and the settings for which the server has reported another value. */
+  /** The value that each setting of the session should have. */
   readonly expectedSettings: Map<string, string>
+  /** The settings for which the server has reported another value than the expected one. */
   readonly changedSettings: Set<string>
 }
 

@@ -44,8 +44,9 @@ export class SnapshotCheck {
   }
 
   #expose(table: BoundTable, lockCount: number): Error | null {
+    if (!table.readsSnapshot) return null
     const [locked] = [...this.#firstLocks].find(([{ database }, count]) => database !== table.database && count < lockCount) ?? []
-    if (!table.readsSnapshot || locked === undefined) return null
+    if (locked === undefined) return null
     return new HeadraceError(
       'table-misused',
       `The lock on '${locked.schema.name}' cannot protect the later use of '${table.schema.name}', because the database '${table.databaseName}' reads from an older snapshot. Use the isolation 'read committed' there, or read both with Promise.all if you need no protection.`,

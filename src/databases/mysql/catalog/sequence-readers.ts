@@ -40,7 +40,7 @@ const hasReader = (others: Iterable<string>): string =>
     ...['database()', ...Array.from(others, nameSql)].map(hasReaderIn),
   ].join(' or ')
 
-/** Collects the other databases that an app's statements name. All sessions of a guard share one. */
+/** Collects the other databases that an app's statements name. All sessions of a `VariableGuard` share one. */
 export class SearchedDatabases {
   readonly others = new Set<string>()
   #existing = new Map<string, string>()

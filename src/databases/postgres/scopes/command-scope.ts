@@ -82,8 +82,9 @@ export class CommandScope {
   #hadCallsAtSavepoint = false
   #hasScopes = false
   #hasBegun = false
-  /** True if the scope has begun with the last ids of earlier scopes, and if any scope of the transaction has then made a call. */
+  /** True if the current scope has begun without discarding the last ids (`last-ids.ts`). */
   #hasEarlierIds = false
+  /** True if any scope of the transaction has made a call in that state. */
   #hadCallWithEarlierIds = false
   /** True if no check of the declared tables' versions has followed the last call. That check also covers the triggers. */
   #hasUnverifiedCall = false

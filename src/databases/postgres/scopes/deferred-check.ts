@@ -36,8 +36,8 @@ const isPostponed = `exists (select from pg_locks
   where locktype = 'advisory' and pid = pg_backend_pid() and (classid, objid, objsubid) = (0, ${markKey}, 1))`
 
 /** The first SET makes the enclosing savepoint remember the modes. It would not restore those that only an inner block has set. */
-const checkWithTriggers = (usesSettings: boolean): PipelineStatement =>
-  cachedPart(`/* the check of deferred constraints */ do $check$ declare own float8; total float8; is_refused boolean := ${usesSettings}; begin
+const checkWithTriggers = (refusesToPostpone: boolean): PipelineStatement =>
+  cachedPart(`/* the check of deferred constraints */ do $check$ declare own float8; total float8; is_refused boolean := ${refusesToPostpone}; begin
   if (case current_setting('headrace.postponed', true) when 'on' then true when '' then ${isPostponed} end) then return; end if;
   set constraints all deferred;
   own := ${ownWrites}; total := ${allWrites};
@@ -57,12 +57,15 @@ const checkWithTriggers = (usesSettings: boolean): PipelineStatement =>
   ${restoreImmediateBlock};
   perform pg_advisory_xact_lock_shared(${markKey}), set_config('headrace.postponed', 'on', true);
 end $check$`)
-const [plainCheck, checkWithSettings] = [checkWithTriggers(false), checkWithTriggers(true)]
+const [postponingCheck, refusingCheck] = [checkWithTriggers(false), checkWithTriggers(true)]
 
-/** Settings and temporary tables end before the commit, and undoing a check does not restore the last ids. So a check that may need them is refused instead of being postponed. */
+/**
+ * Settings and temporary tables end before the commit, and undoing a check does not restore the last ids. So a check
+ * that may need them is refused instead of being postponed.
+ */
 export function deferredCheck(facts: TriggerFacts, hasSetting = false): PipelineStatement {
   if (!facts.hasOwnDeferrable) return checkAll
-  return hasSetting || facts.changesSettings || facts.readsLastId ? checkWithSettings : plainCheck
+  return hasSetting || facts.changesSettings || facts.readsLastId ? refusingCheck : postponingCheck
 }
 
 /** Returns `is_postponed`. */
