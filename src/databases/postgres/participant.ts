@@ -139,7 +139,6 @@ export class PostgresParticipant implements Participant {
       connections: readers ?? branches,
       catalog: this.#catalog,
       methods: this.#methods,
-      triggers: this.#triggers,
       statementTimeoutMs: options.statementTimeoutMs,
     })
     this.reader = reader

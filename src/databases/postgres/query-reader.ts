@@ -20,11 +20,10 @@ import { transactionSettings } from './session-settings.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
 import { PostgresSnapshot } from './query-snapshot.ts'
-import { callsLastId, discardLastIds } from './scopes/last-ids.ts'
+import { discardLastIds } from './scopes/last-ids.ts'
 import { catalogFor, nameResolutionOf, nameResolutionQuery } from './scopes/name-resolution.ts'
 import { QueryScope, type QueryScopeContext, type ScopedResult } from './scopes/query-scope.ts'
 import { SettingFunctions } from './scopes/setting-functions.ts'
-import type { TriggerSummary } from './scopes/trigger-summary.ts'
 import { uncachedPart } from './system-tables/statements.ts'
 
 export interface ReaderContext {
@@ -33,7 +32,6 @@ export interface ReaderContext {
   readonly connections: Connections
   readonly catalog: TableMetadataCache
   readonly methods: DatabaseMethods
-  readonly triggers: TriggerSummary
   readonly statementTimeoutMs: number
 }
 
@@ -47,17 +45,14 @@ type ScopedRead = Parameters<QueryScopeContext['readWith']>
 
 const rollback: PipelineStatement = { ...uncachedPart('rollback'), isAuxiliary: true }
 
-export function postgresReader({ name, connections, catalog, methods, triggers, statementTimeoutMs }: ReaderContext): PostgresReader {
+export function postgresReader({ name, connections, catalog, methods, statementTimeoutMs }: ReaderContext): PostgresReader {
   const deadlineMs = statementTimeoutMs + deadlineGraceMs
-  const sharedSettings = [`set local statement_timeout = ${statementTimeoutMs}`, ...transactionSettings]
+  const sharedSettings = [`set local statement_timeout = ${statementTimeoutMs}`, ...transactionSettings, discardLastIds.text]
   const isShared = (connection: PostgresConnection): boolean => !connections.pool.isOwn || connection.serverInfo.pooled
-  const settingsFor = (connection: PostgresConnection): readonly string[] =>
-    isShared(connection) ? [...sharedSettings, ...(triggers.facts.readsLastId ? [discardLastIds.text] : [])] : []
+  const settingsFor = (connection: PostgresConnection): readonly string[] => (isShared(connection) ? sharedSettings : [])
   const beginOn = (connection: PostgresConnection): PipelineStatement[] => ['begin read only', ...settingsFor(connection)].map(uncachedPart)
 
   async function statementOf(call: MethodCall, cache: TableMetadataCache, connection: PostgresConnection): Promise<Statement> {
-    if (call.method === 'sql' && isShared(connection) && callsLastId(call.parts.map((part) => part.replace(/'[^']*'/g, "''"))))
-      throw new HeadraceError('statement-refused', `A query generates no id, so it cannot use currval or lastval on '${name}'.`)
     if (call.method === 'sql') return methods.sql(call)
     const columns = 'column' in call ? [call.column] : []
     return methods.statement(call, await cache.get(methods.names.table(call.table), columns, connection, deadlineMs))

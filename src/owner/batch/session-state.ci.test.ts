@@ -143,14 +143,13 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     await openDatabase('postgres', tables('serial'), 'shop', async (given) => (url = given))
     const pool = new pg.Pool({ connectionString: url, max: 1 })
     afterTest(() => pool.end())
-    await pool.query("create function peek() returns bigint language sql as 'select lastval()'")
     const participant = await connect(postgres('shop', { pool }))
     const branch = await participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
     await firstValue(branch.database, addCart('a'))
     await branch.commit()
-    await expect(participant.reader.sql`select lastval()`).rejects.toMatchObject({ code: 'statement-refused' })
-    expect(await firstValue(participant.reader, "select 'lastval()' /* not currval() */")).toBe('lastval()')
+    await pool.query("create function peek() returns bigint language sql as 'select lastval()'")
     await expect(participant.reader.sql`select peek()`).rejects.toThrow(/lastval is not yet defined/)
+    await expect(participant.reader.sql`select lastval()`).rejects.toThrow(/lastval is not yet defined/)
   })
 
   it.each([

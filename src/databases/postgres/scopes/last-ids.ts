@@ -1,7 +1,8 @@
 /**
  * A session remembers the *last ids* that it has taken from sequences, which `currval` and `lastval` return. Each scope
- * must start without them. But discarding them also wastes the numbers that the session has cached. So they are
- * discarded only if a statement of the app, or something in the database, reads them.
+ * must start without them. But discarding them also wastes the numbers that the session has cached. So a command
+ * discards them only if a statement of the app, or something in the database, reads them. A query has no commit that
+ * could confirm this, so it always discards them if its session is shared with writers.
  */
 import { cachedPart } from '../system-tables/statements.ts'
 import { expressionsWhere } from './setting-statements.ts'
