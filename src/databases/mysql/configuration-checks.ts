@@ -5,7 +5,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOnlyDatabase } from '../failure-contract.ts'
 import type { Finding, FindingLevel } from '../participant-contract.ts'
 import { readProgramFilters } from './catalog/stored-programs.ts'
-import { SearchedDatabases } from './catalog/sequence-readers.ts'
+import { SequenceReaders } from './catalog/sequence-readers.ts'
 import { findVariableList } from './catalog/variable-list.ts'
 import { parseXaRecover } from './prepared-branches.ts'
 import { xidOf } from './system-tables/statements.ts'
@@ -293,13 +293,13 @@ async function checkStorageEngines(query: QueryFunction, name: string): Promise<
 
 async function checkStoredPrograms(query: QueryFunction, name: string): Promise<Finding[]> {
   const isMariadb = /mariadb/i.test(String((await query('select version() as version'))[0]?.['version']))
-  if (isMariadb && (await new SearchedDatabases().mayReadLastNumber(query)))
+  if (isMariadb && (await new SequenceReaders().search(query)).hasReader)
     return [
       {
         name: 'stored programs',
         level: 'warning',
-        message: `MySQL '${name}' has a trigger, routine, view or default that uses lastval, or may do so unseen by the account. Commands are slow, because each needs its own session.`,
-        remedy: 'Replace lastval, and grant TRIGGER and SHOW VIEW on the database and SELECT on mysql.proc to the account.',
+        message: `MySQL '${name}' has a trigger, routine, view or default that uses lastval, or may do so in dynamic SQL or unseen by the account. Commands are slow, because each needs its own session.`,
+        remedy: 'Replace lastval and dynamic SQL, and grant TRIGGER and SHOW VIEW on the database and SELECT on mysql.proc to the account.',
       },
     ]
   if ((await findVariableList(query, isMariadb)) !== null || !(await readProgramFilters(query)).mayHaveHidden) return []

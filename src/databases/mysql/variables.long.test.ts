@@ -358,6 +358,75 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     expect(await participant.check?.()).toContainEqual(expect.objectContaining({ remedy: expect.stringContaining('Replace lastval') }))
   })
 
+  describe.runIf(mysqld() === null)(`with a sequence${onlyOn('MariaDB')}`, () => {
+    /** The account sees everything in its database, and nothing of other accounts' sessions. */
+    async function openWithSequence(isAdmin = true, migration = 'drop procedure dynamic') {
+      const grantMore = async (name: string) => void (await admin.query(`grant select on mysql.proc to ${name}@'127.0.0.1'`))
+      const shop = await openShop(isAdmin ? undefined : 'trigger, show view, execute', grantMore)
+      await admin.query(`create sequence ticket; create table line (n int); ${migration}`)
+      const commit = async (sql: string): Promise<void> => {
+        const branch = await shop.participant.begin({ gid: newGid(), statementTimeoutMs: 10_000 })
+        await value(branch.database, sql)
+        await branch.commit()
+      }
+      return { ...shop, commit }
+    }
+
+    it.each([true, false])('notices a migration that has waited for a lock, with all privileges: %s', async (isAdmin) => {
+      const { commit } = await openWithSequence(isAdmin)
+      const [holder, migrator] = [await mysql2.createConnection(server.url), await mysql2.createConnection(server.url)]
+      afterTest(() => Promise.all([holder.end(), migrator.end()]))
+      await holder.query('begin')
+      await holder.query(`insert into shop${count}.line values (null)`)
+      await migrator.query(`use shop${count}`)
+      const migration = migrator.query('create trigger link before insert on line for each row set new.n = lastval(ticket)')
+      const waiting = "select 1 from information_schema.processlist where state like 'Waiting for table metadata%'"
+      await vi.waitFor(async () => expect((await admin.query(waiting))[0]).toHaveLength(1))
+      for (let round = 0; round < 3; round++) await commit('insert into plain values (nextval(ticket))')
+      await holder.query('rollback')
+      await migration
+      await expect(commit('insert into line values (0)')).rejects.toMatchObject({ code: 'sql-conflict' })
+      await commit('insert into line values (0)')
+      expect((await admin.query('select n from line'))[0]).toEqual([{ n: null }])
+    })
+
+    it('searches the catalog once after a migration', async () => {
+      const { commit, sent } = await openWithSequence()
+      await commit('insert into plain values (nextval(ticket))')
+      await admin.query('create table later (n int)')
+      sent.length = 0
+      for (let round = 0; round < 5; round++) await commit('insert into plain values (nextval(ticket))')
+      expect(sent.filter((sql) => sql.includes("'SEQUENCE'")).length).toBeLessThan(3)
+    })
+
+    it("gives a query's new function no number of a transaction", async () => {
+      const { commit, participant } = await openWithSequence()
+      await commit('insert into plain values (nextval(ticket))')
+      await admin.query('create function peek() returns int return lastval(ticket)')
+      afterTest(() => admin.query('drop function peek'))
+      for (let round = 0; round < 3; round++) expect(await value(participant.reader, 'select peek()')).toBeNull()
+    })
+
+    it.each([
+      ['set new.id = nextval(ticket)', true],
+      ['insert into line (n) values (new.id)', true],
+      ['set new.id = peek()', false],
+      ['call look', false],
+    ])('lets no trigger read a number through a routine that is not listed: %s', async (body, isShared) => {
+      const { mayShare } = await openShop('trigger, show view')
+      await admin.query(`drop view ranked; drop trigger on_note; create sequence ticket; create table line (n int);
+        create function peek() returns int return lastval(ticket); create procedure look() insert into line values (peek());
+        create trigger number before insert on plain for each row ${body}`)
+      afterTest(() => admin.query('drop function peek'))
+      expect(await mayShare('select 1', 'select 2')).toBe(isShared)
+    })
+
+    it('shares no session if a procedure has dynamic SQL', async () => {
+      const { mayShare } = await openWithSequence(true, 'do 0')
+      expect(await mayShare('select nextval(ticket)', 'select 1')).toBe(false)
+    })
+  })
+
   it('keeps a name of more than 64 bytes from later scopes, or refuses it', async () => {
     const name = `@${'名'.repeat(30)}`
     const own = (await openShop()).transact(`select ${name} := 1`, `select ${name}`)

@@ -285,6 +285,20 @@ describe.skipIf(noMariadb !== null)(`on MySQL${skipSuffix(noMariadb)}`, { timeou
     expect(await shop.runExternal('select n from line')).toEqual([{ n: null }])
   })
 
+  it.for(['a new trigger', 'a statement'])("notices that %s leads to a new database's use of lastval", async (way, context) => {
+    context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
+    const shop = await start('mariadb', `${tables('int')}; create sequence ticket`)
+    const [{ own }] = (await shop.runExternal('select database() as own')) as [Row]
+    await shop.alone(running('select nextval(ticket)'))
+    const trigger = `create trigger link before insert on line for each row set new.n = lastval(${own}.ticket)`
+    const other = await openDatabase('mariadb', `${tables('int')}; ${trigger}`)
+    const [{ name }] = (await other.runExternal('select database() as name')) as [Row]
+    const insert = `insert into ${name}.line (name) values ('a')`
+    if (way === 'a new trigger') await shop.runExternal(`create trigger pass after insert on cart for each row ${insert}`)
+    await shop.alone(running(way === 'a new trigger' ? 'insert into cart (id) values (1)' : insert))
+    expect(await other.runExternal('select n from line')).toEqual([{ n: null }])
+  })
+
   it('shares a session if only a name resembles lastval', async (context) => {
     context.skip(onlyOn('MariaDB') !== '', 'only on MariaDB')
     const shop = await start('mariadb', `${tables('int')}; create sequence ticket; create view latest as select 1 as lastValue`)

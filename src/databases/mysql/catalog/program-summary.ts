@@ -1,7 +1,7 @@
 /** Sums up what is known about a database's stored programs and their variables, for `methods/session-variables.ts`. */
 import { variablesIn } from '../methods/user-variables.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
-import { migrationCountQuery, SearchedDatabases } from './sequence-readers.ts'
+import type { SequenceReaders } from './sequence-readers.ts'
 import { type ProgramFilters, programsVersionQuery, readProgramBodies, readProgramFilters } from './stored-programs.ts'
 import { findVariableList, fitsMysqlList } from './variable-list.ts'
 
@@ -20,18 +20,10 @@ export interface Programs extends ProgramFilters {
   readonly hasDynamicSql: boolean
   /** See `sequence-readers.ts`. */
   readonly readsLastNumber: boolean
-  readonly searched: SearchedDatabases
-  /** The number of other databases that `readsLastNumber` is certain to cover. */
-  readonly searchedCount: number
-  readonly migrationCount: number
-  /** False if the count has changed since the previous description. A migration may then have been still waiting for a lock. */
-  readonly isSettled: boolean
   expiresAt: number
 }
 
-export async function readPrograms(query: QueryFunction, isMariadb: boolean, previous: Programs | null): Promise<Programs> {
-  const migrationCount = isMariadb ? Number((await query(migrationCountQuery))[0]?.['count']) : 0
-  const isSettled = (previous?.migrationCount ?? migrationCount) === migrationCount
+export async function readPrograms(query: QueryFunction, isMariadb: boolean, readers: SequenceReaders): Promise<Programs> {
   const mayList = isMariadb || (await readProgramBodies(query)).flatMap(variablesIn).every(fitsMysqlList)
   const list = mayList ? await findVariableList(query, isMariadb) : null
   // The versions come first, so that they cannot be newer than the rest.
@@ -41,9 +33,7 @@ export async function readPrograms(query: QueryFunction, isMariadb: boolean, pre
   const bodies = list === null ? await readProgramBodies(query) : []
   const variables = [...new Set(bodies.flatMap(variablesIn))].sort()
   const hasDynamicSql = bodies.some((body) => /\bexecute\b/i.test(body))
-  const searched = previous?.searched ?? new SearchedDatabases()
-  const searchedCount = searched.others.size
-  const readsLastNumber = isMariadb && (await searched.mayReadLastNumber(query))
+  const readsLastNumber = isMariadb && (await readers.search(query)).hasReader
   const filters = await readProgramFilters(query)
   return {
     isMariadb,
@@ -53,10 +43,6 @@ export async function readPrograms(query: QueryFunction, isMariadb: boolean, pre
     readOnlyVersion,
     hasDynamicSql,
     readsLastNumber,
-    searched,
-    searchedCount,
-    migrationCount,
-    isSettled,
     ...filters,
     expiresAt: performance.now() + programsTtlMs,
   }

@@ -1,82 +1,140 @@
 /**
- * Tells whether a program, a view or a default may read the last number of a MariaDB sequence (`methods/last-results.ts`).
- * Searching the whole server would be slow. So the *searched* databases are the session's own, and those that the app or a
- * searched database names. Routines are cheap to list, and are searched everywhere.
+ * Searches MariaDB's catalog for a *reader*: a program, a view or a default that may read the last number of a sequence
+ * (`methods/last-results.ts`). Searching the whole server would be slow. So the *searched* databases are the session's
+ * own, and those that the app or a searched database names. Routines are cheap to list, and are searched everywhere.
+ *
+ * A search takes milliseconds, so its result is used until the server's count of migrations changes. The server counts a
+ * migration when it begins. A count is *settled* if none of its migrations can add a reader after the search has begun.
  */
 import { errno } from '../../../connections/mysql/errors.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { mayCallRoutine } from '../methods/raw-sql.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
-const gap = '([[:space:]]|/[*].*?[*]/|(--|#)[^[:cntrl:]]*)'
+type Row = Awaited<ReturnType<QueryFunction>>[number]
+
+const gap = /(?:\s|\/\*(?:[^*]|\*(?!\/))*\*\/|(?:--|#).*\n)/.source
 /** `s.currval` is Oracle's syntax. */
-const call = `(?is)[[:<:]]lastval${gap}*[(]|[.]${gap}*currval[[:>:]]|[[:<:]]previous${gap}+value${gap}+for`
+const call = new RegExp(String.raw`\blastval${gap}*\(|\.${gap}*currval\b|\bprevious${gap}+value${gap}+for`, 'i')
+const name = /`([^`]{1,64})`|"([^"]{1,64})"|(?<![\w$\u0080-\uffff])(?!\d+\.)([\w$\u0080-\uffff]+)/.source
+const qualifier = new RegExp(String.raw`(?:${name})(?=${gap}*\.)`, 'g')
 
-const lists = [
-  { list: 'routines', schema: 'routine_schema', body: "coalesce(routine_definition, '')" },
-  { list: 'views', schema: 'table_schema', body: 'view_definition' },
-  { list: 'triggers', schema: 'trigger_schema', body: 'action_statement' },
-  { list: 'columns', schema: 'table_schema', body: 'column_default' },
-]
+/** Returns the names that precede a dot, in lower case. Any of them may be a database. */
+export const qualifiersIn = (text: string): string[] =>
+  text.includes('.') ? Array.from(text.matchAll(qualifier), (match) => String(match[1] ?? match[2] ?? match[3]).toLowerCase()) : []
 
-/** `name` is an SQL expression for a database. */
-const bodiesIn = (name: string, pattern: string, searched = lists): string =>
-  searched
-    .map(
-      ({ list, schema, body }) =>
-        `select convert(${body} using utf8mb4) as body from information_schema.${list} where ${schema} = ${name} and ${body} rlike '${pattern}'`,
-    )
-    .join(' union all ')
+const isMigration =
+  "variable_name rlike '^COM_(CREATE_(TRIGGER|PROCEDURE|FUNCTION|PACKAGE_BODY|VIEW|SEQUENCE|TABLE)|(ALTER|RENAME)_TABLE)$'"
+export const migrationCountQuery = `select sum(variable_value) from information_schema.global_status where ${isMigration}`
+const statusQuery = `select sum(if(${isMigration}, variable_value, 0)) as migrations,
+  sum(if(variable_name = 'COM_CREATE_SEQUENCE', variable_value, 0)) as sequences,
+  sum(if(variable_name = 'THREADS_RUNNING', variable_value, 0)) as running from information_schema.global_status`
 
-const nameSql = (name: string): string => `convert(x'${Buffer.from(name).toString('hex')}' using utf8mb3)`
+/** Without the PROCESS privilege, the list lacks other accounts' statements, and `innodb_cmp` makes this query fail. */
+const runningMigrationsQuery = `select count(*) as count, (select count(*) from information_schema.innodb_cmp) as is_complete
+  from information_schema.processlist where info rlike '(?i)(?<!show )[[:<:]](create|alter|rename)([[:space:]]|[*/#-])'`
 
-/** If a database has a sequence, a body that the account cannot see counts too. */
-const hasReaderIn = (name: string): string => `exists (${bodiesIn(name, call, lists.slice(1))})
-  or exists (select 1 from information_schema.tables where table_schema = ${name} and table_type = 'SEQUENCE')
-    and ((${seesTriggersSql(name, 'false')}) is not true or exists (${bodiesIn(name, '^$', lists.slice(0, 2))}))`
-
-const hasReader = (others: Iterable<string>): string =>
-  [
-    `exists (${bodiesIn('routine_schema', call, lists.slice(0, 1))})`,
-    ...['database()', ...Array.from(others, nameSql)].map(hasReaderIn),
-  ].join(' or ')
-
-/** Collects the other databases that an app's statements name. All sessions of a `VariableGuard` share one. */
-export class SearchedDatabases {
-  readonly others = new Set<string>()
-  #existing = new Map<string, string>()
-
-  /** `text` is a statement, the name of a table, or a body. */
-  addNamedIn(text: string): void {
-    if (this.#existing.size === 0 || !text.includes('.')) return
-    for (const [, quoted, plain = ''] of text.matchAll(/(?:`([^`]+)`|(?<![\w$\u0080-\uffff])([\w$\u0080-\uffff]+))\s*\./g)) {
-      const name = this.#existing.get((quoted ?? plain).toLowerCase())
-      if (name !== undefined) this.others.add(name)
-    }
-  }
-
-  async mayReadLastNumber(query: QueryFunction): Promise<boolean> {
-    const rows = await query(`select schema_name as name from information_schema.schemata
-      where schema_name not in (coalesce(database(), ''), 'information_schema', 'performance_schema', 'mysql', 'sys')`)
-    this.#existing = new Map(rows.map(({ name }) => [String(name).toLowerCase(), String(name)]))
-    const follow = async (name: string): Promise<void> => {
-      for (const { body } of await query(bodiesIn(name, '[.]', lists.slice(0, 3)))) this.addNamedIn(String(body))
-    }
-    if (rows.length > 0) await follow('database()')
-    // The loop also visits the names that it adds.
-    for (const name of this.others) await follow(nameSql(name))
-    return (await query(`select 1 from dual where ${hasReader(this.others)}`)).length > 0
-  }
-
-  /**
-   * Returns a statement that fails like a deadlock if `mayReadLastNumber` is true by now, so that the transaction runs again.
-   * The catalog takes milliseconds to search, so that is skipped while the server still has this count of migrations.
-   */
-  guard(migrationCount: number | null): string {
-    return `if not ((${migrationCountQuery}) <=> ${migrationCount}) then if ${hasReader(this.others)}
-  then signal sqlstate '40001' set mysql_errno = ${errno.deadlock}, message_text = 'A use of lastval has just been noticed'; end if; end if`
+async function mayBeMigrating(query: QueryFunction): Promise<boolean> {
+  try {
+    return Number((await query(runningMigrationsQuery))[0]?.['count']) > 0
+  } catch (error) {
+    if (HeadraceError.is(error) && (error.code === 'sql-failed' || error.code === 'engine-refused')) return true
+    throw error
   }
 }
 
-/** Counts the server's statements that can add a reader. They are counted when they begin. */
-export const migrationCountQuery = `select sum(variable_value) as count from information_schema.global_status
-  where variable_name rlike '^COM_(CREATE_(TRIGGER|PROCEDURE|FUNCTION|VIEW|SEQUENCE|TABLE)|(ALTER|RENAME)_TABLE)$'`
+const systemDatabases = "'information_schema', 'performance_schema', 'mysql', 'sys'"
+const otherDatabasesQuery = `select schema_name as name from information_schema.schemata
+  where schema_name not in (coalesce(database(), ''), ${systemDatabases})`
+const anySequenceQuery = `select 1 from information_schema.tables
+  where table_schema not in (${systemDatabases}) and table_type = 'SEQUENCE' limit 1`
+
+const bodies = (kind: string, list: string, body: string, condition: string): string =>
+  `select '${kind}' as kind, convert(${body} using utf8mb4) as body from information_schema.${list} where ${condition}`
+const mayCall = 'lastval|currval|previous'
+const allRoutines = [
+  bodies('anywhere', 'routines', 'routine_definition', `routine_definition rlike '(?i)${mayCall}'`),
+  // Without this privilege, a routine that the account may not run is not even listed.
+  `select 'unlisted', '-' from dual where not exists (select 1 from information_schema.columns
+    where table_schema = 'mysql' and table_name = 'proc' and column_name = 'body' and privileges like '%select%')`,
+]
+
+const lists = [
+  ['routines', 'routine_schema', "coalesce(routine_definition, '')"],
+  ['views', 'table_schema', 'view_definition'],
+  ['triggers', 'trigger_schema', 'action_statement'],
+  ['columns', 'table_schema', 'column_default'],
+] as const
+
+/** `database` is an SQL expression. The body of whatever the account cannot see is empty. */
+const contentsOf = (database: string): string[] => [
+  ...lists.map(([list, schema, body]) =>
+    bodies(list, list, body, `${schema} = ${database} and ${body} rlike '(?i)${mayCall}|execute|call|[.(]|^$'`),
+  ),
+  bodies('sequence', 'tables', 'table_name', `table_schema = ${database} and table_type = 'SEQUENCE'`),
+  `select 'triggers', '' from dual where (${seesTriggersSql(database, 'false')}) is not true`,
+]
+
+const nameSql = (database: string): string => `convert(x'${Buffer.from(database).toString('hex')}' using utf8mb3)`
+
+/** Returns true if the body is hidden, has dynamic SQL, or may call a routine that is not listed. */
+function isOpaque({ kind, body }: Row, hasUnlisted: boolean): boolean {
+  const text = String(body)
+  if (text === '' || (kind === 'routines' && /\bexecute\b/i.test(text))) return true
+  return (
+    hasUnlisted &&
+    kind !== 'columns' &&
+    (/\bcall\b/i.test(text) || mayCallRoutine(text.replace(/\b(?:nextval|into\s+[^\s(]+)\s*\(/gi, ',(')))
+  )
+}
+
+export interface Search {
+  /** If there is a sequence, a body that cannot be understood counts too. */
+  readonly hasReader: boolean
+  readonly hasSequence: boolean
+  readonly settledCount: number | null
+  /** The other databases of the server, in lower case. */
+  readonly unsearched: ReadonlySet<string>
+}
+
+/** All sessions of a `VariableGuard` share one. */
+export class SequenceReaders {
+  /** The latest result. Any earlier one is also correct for its count. */
+  last: Search | null = null
+  /** The databases that the app has named, in lower case. */
+  readonly #named = new Set<string>()
+  #hasSeenSequence = false
+
+  /** `qualifiers` come from the app's statements. */
+  async search(query: QueryFunction, qualifiers: ReadonlySet<string> = new Set()): Promise<Search> {
+    const [status] = await query(statusQuery)
+    let settledCount = (await this.#isSettled(query, status ?? {})) ? Number(status?.['migrations']) : null
+    const others = (await query(otherDatabasesQuery)).map((row) => String(row['name']))
+    const unsearched = new Set(others.map((other) => other.toLowerCase()))
+    for (const other of qualifiers) if (unsearched.has(other)) this.#named.add(other)
+    const take = (names: Iterable<string>): string[] => {
+      const taken = new Set([...names].filter((other) => unsearched.delete(other)))
+      return others.filter((other) => taken.has(other.toLowerCase())).flatMap((other) => contentsOf(nameSql(other)))
+    }
+    let found: Row[] = []
+    for (let parts = [...allRoutines, ...contentsOf('database()'), ...take(this.#named)]; parts.length > 0; ) {
+      const rows = await query(parts.join(' union all '))
+      // MariaDB leaves out a table that is being altered, with this warning.
+      if ((await query('show warnings')).some((warning) => warning['Code'] === errno.tableSkipped)) settledCount = null
+      found = found.concat(rows)
+      parts = take(rows.flatMap(({ kind, body }) => (kind === 'anywhere' ? [] : qualifiersIn(String(body)))))
+    }
+    const [hasSequence = false, hasUnlisted = false] = ['sequence', 'unlisted'].map((kind) => found.some((row) => row['kind'] === kind))
+    const hasReader = found.some((row) => call.test(String(row['body'])) || (hasSequence && isOpaque(row, hasUnlisted)))
+    this.last = { hasReader, hasSequence, settledCount, unsearched }
+    return this.last
+  }
+
+  async #isSettled(query: QueryFunction, { migrations, sequences, running }: Row): Promise<boolean> {
+    if (Number(migrations) === this.last?.settledCount || Number(running) === 1 || !(await mayBeMigrating(query))) return true
+    // A running migration does not matter until a sequence is created, and that changes the count.
+    this.#hasSeenSequence ||= Number(sequences) > 0 || (await query(anySequenceQuery)).length > 0
+    return !this.#hasSeenSequence
+  }
+}

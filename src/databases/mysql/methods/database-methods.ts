@@ -89,6 +89,12 @@ export class DatabaseMethods {
    * variables if they have the same `scope`.
    */
   async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
+    const result = await this.#runInScope(call, connection, options, scope)
+    await variablesOf(connection).confirmRead(connection, options)
+    return result
+  }
+
+  async #runInScope(call: MethodCall, connection: Connection, options: RunOptions, scope: object): Promise<Row[] | number> {
     const variables = variablesOf(connection)
     if (variables.lastScope !== scope || variables.needsReset(scope)) await variables.switchTo(scope, connection, options)
     const executionWith = (given: RunOptions) => new MethodExecution(this.#options, this.#metadataCheck, connection, given)

@@ -16,11 +16,13 @@ import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { TableCall } from '../../sql/database-method-calls.ts'
 import { type Programs, readPrograms } from '../catalog/program-summary.ts'
+import { SequenceReaders } from '../catalog/sequence-readers.ts'
 import { programsVersionQuery } from '../catalog/stored-programs.ts'
 import { clearingStatements, fitsMysqlList, readVariableList, unsetValue, variableValuesQuery } from '../catalog/variable-list.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 import { clearLastResultsSql, readsLastStatement } from './last-results.ts'
 import { mayCallRoutine } from './raw-sql.ts'
+import { SequenceGuard } from './sequence-guard.ts'
 import { assignedBy, variableNamed, variablesIn } from './user-variables.ts'
 
 const writeKeyword = /\b(?:insert|replace|update|delete)\b/i
@@ -73,8 +75,10 @@ export class SessionVariables {
   readonly #originals = new Map<string, string>()
   /** The variables whose originals a session could not save in time. All sessions of a guard share this set. */
   readonly #savedAtStart: Set<string>
+  readonly #sequences: SequenceGuard | null
 
-  constructor(state: ConnectionState, programs: Programs, multiStatements: boolean, savedAtStart: Set<string>) {
+  constructor(state: ConnectionState, programs: Programs, multiStatements: boolean, savedAtStart: Set<string>, readers: SequenceReaders) {
+    this.#sequences = programs.isMariadb ? new SequenceGuard(readers) : null
     this.#state = state
     this.#savedAtStart = savedAtStart
     this.#programs = programs
@@ -107,7 +111,7 @@ export class SessionVariables {
 
   effectsOf({ method, table }: TableCall): Effects {
     const { mayRun, mayRunHidden, list } = this.#programs
-    this.#programs.searched.addNamedIn(table)
+    this.#sequences?.record(table, this.#state.readOnly)
     const writes = method !== 'selectIn' && method !== 'selectKeys'
     return { mayAssign: mayRun(table, writes), mayRunHidden: list === null && mayRunHidden(table, writes) }
   }
@@ -137,7 +141,7 @@ export class SessionVariables {
   /** Like `enter`, for the `words` of an app's statement. */
   async enterSql(words: string, scope: object, connection: Connection, options: RunOptions): Promise<RunOptions> {
     const { list, mayRun, mayRunHidden, isMariadb, hasDynamicSql } = this.#programs
-    this.#programs.searched.addNamedIn(words)
+    this.#sequences?.record(words, this.#state.readOnly)
     const tooLong = list === null || isMariadb || !words.includes('@') ? undefined : variablesIn(words).find((name) => !fitsMysqlList(name))
     if (tooLong !== undefined)
       throw new HeadraceError('statement-refused', `The name of the variable ${tooLong} has more than 64 bytes. Shorten it for MySQL.`)
@@ -163,6 +167,7 @@ export class SessionVariables {
 
   /** Call this before the raw client is used, whose statements are not known. */
   enterRaw(scope: object): void {
+    this.#sequences?.record('', false)
     this.record({ mayAssign: true, mayRunHidden: false }, scope)
     this.#isSpoiled ||= this.#programs.list === null
   }
@@ -260,13 +265,22 @@ export class SessionVariables {
   }
 
   /** Like `check`, before the statements that commit or prepare a transaction. */
-  async checkAndEnd(connection: Connection, options: RunOptions, statements: readonly string[]): Promise<void> {
+  checkAndEnd(connection: Connection, options: RunOptions, statements: readonly string[]): Promise<unknown> {
+    return this.#confirmSequences(connection, options, (guards) => this.check(connection, options, [...guards, ...statements]))
+  }
+
+  /** Call this after each call of the app. A query has no commit, but in the user's pool its session may have run a command. */
+  confirmRead(connection: Connection, options: RunOptions): Promise<unknown> | null {
+    if (!this.#state.readOnly || !this.needsCheck || this.#sequences?.mayHaveNumbers !== true) return null
+    const own = { ...options, shape: 'the check of the session' }
+    return this.#confirmSequences(connection, own, async ([guard]) => guard !== undefined && connection.run(guard, own))
+  }
+
+  async #confirmSequences(connection: Connection, options: RunOptions, send: (guards: string[]) => Promise<unknown>): Promise<unknown> {
     const programs = this.#programs
-    const isKnown = programs.isSettled && programs.searchedCount === programs.searched.others.size
-    const guards =
-      programs.isMariadb && !programs.readsLastNumber ? [programs.searched.guard(isKnown ? programs.migrationCount : null)] : []
+    if (this.#sequences === null || programs.readsLastNumber) return send([])
     try {
-      await this.check(connection, options, [...guards, ...statements])
+      return await this.#sequences.confirm(async (text) => rowsOf((await connection.run(text, options))[0]), send)
     } catch (error) {
       programs.expiresAt = 0
       throw error
@@ -297,6 +311,7 @@ export class VariableGuard {
   readonly #multiStatements: boolean
   readonly #isMariadb: () => boolean
   readonly #savedAtStart = new Set<string>()
+  readonly #readers = new SequenceReaders()
   #programs: Programs | null = null
 
   constructor(multiStatements: boolean, isMariadb: () => boolean) {
@@ -323,11 +338,11 @@ export class VariableGuard {
       this.#programs = await readPrograms(
         async (text) => rowsOf((await connection.run(text, options))[0]),
         this.#isMariadb(),
-        this.#programs,
+        this.#readers,
       )
     const known = sessions.get(connection.state)
     if (known !== undefined) return known.adopt(this.#programs)
-    const session = new SessionVariables(connection.state, this.#programs, this.#multiStatements, this.#savedAtStart)
+    const session = new SessionVariables(connection.state, this.#programs, this.#multiStatements, this.#savedAtStart, this.#readers)
     await session.start(connection, options)
     sessions.set(connection.state, session)
     return true
