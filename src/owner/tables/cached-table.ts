@@ -49,6 +49,8 @@ export class CachedTable {
    * rows that a combined statement returned could not be matched to the individual lookups.
    */
   readonly readAlone = new Set<string>()
+  /** The inverse of `ids`, as `addIds` has left it. */
+  readonly #callsById = new Map<unknown, string>()
   /** The first wave that locked each row. A lock outlives the cached row. */
   readonly #lockedAt = new Map<string, number>()
   /** The last wave that read each row without locking it. */
@@ -129,6 +131,14 @@ export class CachedTable {
     const allIds = [...this.ids.values(), ...ids.map((id) => ({ id, reservedAt }))]
     this.ids.clear()
     for (const [index, call] of allCalls.entries()) this.ids.set(call, allIds[index] as ReservedId)
+    this.#callsById.clear()
+    for (const [call, { id }] of this.ids) this.#callsById.set(id, call)
+  }
+
+  /** Returns the index of the command for which this id is reserved, or null. */
+  commandOf(id: unknown): number | null {
+    const call = this.#callsById.get(id)
+    return call !== undefined && this.ids.has(call) ? Number.parseInt(call, 10) : null
   }
 
   put(id: string, row: PredictedRow | null): void {

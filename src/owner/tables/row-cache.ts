@@ -14,7 +14,7 @@ import type { BoundTable } from './bound-table.ts'
 import type { PredictedRow } from './declared-table-registry.ts'
 import { HotRows } from './hot-rows.ts'
 import { awaitPreparedIds } from './locks-across-databases.ts'
-import { hasUnknown, type Lookup, type LookupResult, mayMove, reservationOf, statementOf, textOf } from './lookups.ts'
+import { hasUnknown, type Lookup, type LookupResult, mayMove, statementOf, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
 import { needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
@@ -83,12 +83,7 @@ export class RowCache {
 
   /** True if the row's key is an id that the command with this index has got from `nextId`. */
   isNewId(table: BoundTable, index: number, row: PredictedRow): boolean {
-    const { ids } = this.#cacheOf(idSourceOf(table))
-    for (let nth = 0; ids.size > 0; nth++) {
-      const id = ids.get(reservationOf(index, nth))?.id
-      if (id === undefined || id === row[table.key[0] as string]) return id !== undefined
-    }
-    return false
+    return this.#cacheOf(idSourceOf(table)).commandOf(row[table.key[0] as string]) === index
   }
 
   clearRequested(): void {
