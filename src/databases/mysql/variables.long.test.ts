@@ -8,6 +8,7 @@ import { mysqld, onlyOn } from '../../dev-servers/mysql.ts'
 import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
 import type { Database, ReadDatabase } from '../contract.ts'
 import { newGid } from '../test-support/engines.ts'
+import { SequenceReaders } from './catalog/sequence-readers.ts'
 import { mysql } from './database.ts'
 import { variablesIn } from './methods/user-variables.ts'
 
@@ -410,7 +411,10 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
     it.each([
       ['set new.id = nextval(ticket)', true],
       ['insert into line (n) values (new.id)', true],
+      ["if (new.id = 1) then do lcase('Call us (today)'); elseif (new.id = 2) then do json_unquote(1); /* or call() */ end if", true],
       ['set new.id = peek()', false],
+      ["set new.id = concat('it''s', `peek` /* it's */ (), '')", false],
+      ["set new.id = concat('it\\'s', peek(), 'it\\'s')", false],
       ['call look', false],
     ])('lets no trigger read a number through a routine that is not listed: %s', async (body, isShared) => {
       const { mayShare } = await openShop('trigger, show view')
@@ -419,6 +423,15 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
         create trigger number before insert on plain for each row ${body}`)
       afterTest(() => admin.query('drop function peek'))
       expect(await mayShare('select 1', 'select 2')).toBe(isShared)
+    })
+
+    it('trusts no search from which the server has left out a table', async () => {
+      await openWithSequence()
+      await admin.query('set @had_global_trigger_grant = true')
+      const search = (warnings: object[]) =>
+        new SequenceReaders().search(async (sql) => (sql === 'show warnings' ? warnings : (await admin.query(sql))[0]) as never)
+      expect(await search([])).toMatchObject({ hasReader: false })
+      expect(await search([{ Code: 1684 }])).toMatchObject({ hasReader: true, settledCount: null })
     })
 
     it('shares no session if a procedure has dynamic SQL', async () => {

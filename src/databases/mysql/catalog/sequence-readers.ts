@@ -9,8 +9,8 @@
 import { errno } from '../../../connections/mysql/errors.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { mayCallRoutine } from '../methods/raw-sql.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
+import { callsAnyRoutine, codeOf } from './routine-calls.ts'
 
 type Row = Awaited<ReturnType<QueryFunction>>[number]
 
@@ -78,19 +78,10 @@ const contentsOf = (database: string): string[] => [
 
 const nameSql = (database: string): string => `convert(x'${Buffer.from(database).toString('hex')}' using utf8mb3)`
 
-/** Returns true if the body is hidden, has dynamic SQL, or may call a routine that is not listed. */
-function isOpaque({ kind, body }: Row, hasUnlisted: boolean): boolean {
-  const text = String(body)
-  if (text === '' || (kind === 'routines' && /\bexecute\b/i.test(text))) return true
-  return (
-    hasUnlisted &&
-    kind !== 'columns' &&
-    (/\bcall\b/i.test(text) || mayCallRoutine(text.replace(/\b(?:nextval|into\s+[^\s(]+)\s*\(/gi, ',(')))
-  )
-}
+const isOpaque = ({ kind, body }: Row): boolean => body === '' || (kind === 'routines' && /\bexecute\b/i.test(codeOf(String(body))))
 
 export interface Search {
-  /** If there is a sequence, a body that cannot be understood counts too. */
+  /** If there is a sequence, hidden code and dynamic SQL count too. */
   readonly hasReader: boolean
   readonly hasSequence: boolean
   readonly settledCount: number | null
@@ -109,7 +100,7 @@ export class SequenceReaders {
   /** `qualifiers` come from the app's statements. */
   async search(query: QueryFunction, qualifiers: ReadonlySet<string> = new Set()): Promise<Search> {
     const [status] = await query(statusQuery)
-    let settledCount = (await this.#isSettled(query, status ?? {})) ? Number(status?.['migrations']) : null
+    const isSettled = await this.#isSettled(query, status ?? {})
     const others = (await query(otherDatabasesQuery)).map((row) => String(row['name']))
     const unsearched = new Set(others.map((other) => other.toLowerCase()))
     for (const other of qualifiers) if (unsearched.has(other)) this.#named.add(other)
@@ -118,16 +109,21 @@ export class SequenceReaders {
       return others.filter((other) => taken.has(other.toLowerCase())).flatMap((other) => contentsOf(nameSql(other)))
     }
     let found: Row[] = []
+    let isComplete = true
     for (let parts = [...allRoutines, ...contentsOf('database()'), ...take(this.#named)]; parts.length > 0; ) {
       const rows = await query(parts.join(' union all '))
       // MariaDB leaves out a table that is being altered, with this warning.
-      if ((await query('show warnings')).some((warning) => warning['Code'] === errno.tableSkipped)) settledCount = null
+      if ((await query('show warnings')).some((warning) => warning['Code'] === errno.tableSkipped)) isComplete = false
       found = found.concat(rows)
       parts = take(rows.flatMap(({ kind, body }) => (kind === 'anywhere' ? [] : qualifiersIn(String(body)))))
     }
-    const [hasSequence = false, hasUnlisted = false] = ['sequence', 'unlisted'].map((kind) => found.some((row) => row['kind'] === kind))
-    const hasReader = found.some((row) => call.test(String(row['body'])) || (hasSequence && isOpaque(row, hasUnlisted)))
-    this.last = { hasReader, hasSequence, settledCount, unsearched }
+    const has = (kind: string): boolean => found.some((row) => row['kind'] === kind)
+    const hasSequence = has('sequence') || (!isComplete && this.last?.hasSequence === true)
+    const programs = found.filter(({ kind }) => kind !== 'columns' && kind !== 'sequence').map(({ body }) => String(body))
+    const hasReader =
+      found.some(({ body }) => call.test(String(body))) ||
+      (hasSequence && (!isComplete || found.some(isOpaque) || (has('unlisted') && (await callsAnyRoutine(programs, query)))))
+    this.last = { hasReader, hasSequence, settledCount: isSettled && isComplete ? Number(status?.['migrations']) : null, unsearched }
     return this.last
   }
 
