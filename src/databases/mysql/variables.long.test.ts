@@ -416,6 +416,7 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       ["set new.id = concat('it''s', `peek` /* it's */ (), '')", false],
       ["set new.id = concat('it\\'s', peek(), 'it\\'s')", false],
       ['call look', false],
+      ['begin --\ncall look; end', false],
     ])('lets no trigger read a number through a routine that is not listed: %s', async (body, isShared) => {
       const { mayShare } = await openShop('trigger, show view')
       await admin.query(`drop view ranked; drop trigger on_note; create sequence ticket; create table line (n int);

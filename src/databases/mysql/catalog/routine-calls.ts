@@ -3,7 +3,7 @@ import { errnoOf } from '../../../connections/mysql/errors.ts'
 import { mayCallRoutine } from '../methods/raw-sql.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
 
-const quotedOrComment = /`[^`]*`|"[^"]*"|'[^']*'|\/\*(?!M?!)[\s\S]*?\*\/|(?:--\s|#).*/g
+const quotedOrComment = /`[^`]*`|"[^"]*"|'[^']*'|\/\*(?!M?!)[\s\S]*?\*\/|(?:--(?=\s)|#)[^\n]*/g
 
 /** Removes the comments, and whatever is in quotes. A body with an escaped quote stays whole, because the SQL mode decides what that means. */
 export const codeOf = (body: string): string =>

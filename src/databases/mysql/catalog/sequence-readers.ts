@@ -14,7 +14,7 @@ import { callsAnyRoutine, codeOf } from './routine-calls.ts'
 
 type Row = Awaited<ReturnType<QueryFunction>>[number]
 
-const gap = /(?:\s|\/\*(?:[^*]|\*(?!\/))*\*\/|(?:--|#).*\n)/.source
+const gap = /(?:\s|\/\*(?:[^*]|\*(?!\/))*\*\/|(?:--|#)[^\n]*\n)/.source
 /** `s.currval` is Oracle's syntax. */
 const call = new RegExp(String.raw`\blastval${gap}*\(|\.${gap}*currval\b|\bprevious${gap}+value${gap}+for`, 'i')
 const name = /`([^`]{1,64})`|"([^"]{1,64})"|(?<![\w$\u0080-\uffff])(?!\d+\.)([\w$\u0080-\uffff]+)/.source
