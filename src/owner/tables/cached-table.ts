@@ -51,6 +51,8 @@ export class CachedTable {
   readonly readAlone = new Set<string>()
   /** The inverse of `ids`, as `addIds` has left it. */
   readonly #callsById = new Map<unknown, string>()
+  /** The last key of `ids`, as `addIds` has left it. */
+  #lastCall = ''
   /** The first wave that locked each row. A lock outlives the cached row. */
   readonly #lockedAt = new Map<string, number>()
   /** The last wave that read each row without locking it. */
@@ -114,6 +116,7 @@ export class CachedTable {
    */
   callsToReserve(lookups: readonly Lookup[]): string[] {
     const requested = new Map(lookups.map(({ id, after }) => [id as string, after]))
+    if (this.#followHeldCalls([...requested.keys()])) return [...requested.keys()]
     const held = [...this.ids]
     const firstStale = sortReservations([...new Set([...this.ids.keys(), ...requested.keys()])])
       .slice(0, held.length)
@@ -127,12 +130,23 @@ export class CachedTable {
    * the id of the next command, which takes that of its successor. Those commands have not been validated yet, and run again.
    */
   addIds(calls: readonly string[], ids: readonly SqlValue[], reservedAt: number): void {
-    const allCalls = sortReservations([...this.ids.keys(), ...calls])
-    const allIds = [...this.ids.values(), ...ids.map((id) => ({ id, reservedAt }))]
-    this.ids.clear()
-    for (const [index, call] of allCalls.entries()) this.ids.set(call, allIds[index] as ReservedId)
-    this.#callsById.clear()
-    for (const [call, { id }] of this.ids) this.#callsById.set(id, call)
+    const moved = this.#followHeldCalls(calls) ? [] : [...this.ids]
+    if (moved.length > 0) this.ids.clear()
+    if (this.ids.size === 0) this.#callsById.clear()
+    const allIds = [...moved.map(([, id]) => id), ...ids.map((id) => ({ id, reservedAt }))]
+    for (const [index, call] of sortReservations([...moved.map(([call]) => call), ...calls]).entries()) {
+      const reserved = allIds[index] as ReservedId
+      this.ids.set(call, reserved)
+      this.#callsById.set(reserved.id, call)
+      this.#lastCall = call
+    }
+  }
+
+  /** Returns true if the calls are known to come after all calls that hold an id, which can then stay as they are. */
+  #followHeldCalls(calls: readonly string[]): boolean {
+    return (
+      this.ids.has(this.#lastCall) && sortReservations([...calls, this.#lastCall])[0] === this.#lastCall && !calls.includes(this.#lastCall)
+    )
   }
 
   /** Returns the index of the command for which this id is reserved, or null. */
