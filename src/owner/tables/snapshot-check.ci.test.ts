@@ -36,6 +36,7 @@ const exposed: Step[] = [
 const safe: Step[] = [
   afterLock(async ({ bookings }) => (await bookings.get(1)) && bookings.add(1, { n: 1 })),
   afterLock(({ bookings }) => bookings.upsert({ id: 2 })),
+  afterLock(async ({ bookings }) => (await bookings.get(2)) && (bookings.delete(2) ?? bookings.get(2))),
   async ({ rooms, bookings }) => void (await Promise.all([rooms.get(1), bookings.find({ room: 1 }), bookings.get(99)])),
   async ({ rooms, bookings }) => void ((await bookings.get(1)) && (await rooms.find({ n: 0 }))),
 ]

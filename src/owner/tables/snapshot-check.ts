@@ -31,6 +31,7 @@ export class SnapshotCheck {
 
   /** `key` is null for a `find`. The counts are those of the locks when the read was started, and now. */
   recordRead(table: BoundTable, key: Row | null, rows: readonly Row[], countAtStart: number, count: number): Error | null {
+    if (key !== null && this.#lockedKeys.has(keyOf(table, key)) && rows.length === 0) return null
     if (!this.#locking.has(table) || rows.length === 0) return this.#expose(table, countAtStart)
     if (!this.#firstLocks.has(table)) this.#firstLocks.set(table, count)
     for (const row of key === null ? rows : [key, ...rows]) this.#lockedKeys.add(keyOf(table, row))
