@@ -11,6 +11,8 @@ export interface BoundTable {
   readonly database: Database
   readonly catalog: TableCatalog
   readonly schema: TableSchema
+  /** Set if PostgreSQL declarations name the table both without a schema, as `schema` does, and with this name. */
+  readonly qualifiedName: string | null
   readonly key: readonly string[]
   /** True if any of the table commands that are applied together may write to the table. Then reads lock their rows. */
   readonly isWritable: boolean

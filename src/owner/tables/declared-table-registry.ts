@@ -111,7 +111,10 @@ export class BoundTables {
 }
 
 function unbatchedFallbackOf(tables: readonly BoundTable[]): Fallback | null {
-  for (const { schema, isWritable } of tables) {
+  for (const { schema, isWritable, qualifiedName } of tables) {
+    // See `refuseAmbiguousName`.
+    if (qualifiedName !== null && tables.some((each) => each.schema.changesSettings === true))
+      return { reason: 'two-keys', table: schema.name, detail: null }
     const fallback = (detail: string): Fallback => ({ reason: 'side-effects', table: schema.name, detail })
     if (schema.readHasEffects === true) return fallback('has a policy that may write or change a setting')
     if (schema.readsLastId === true && isWritable) return fallback('has a default or a check that reads the last generated id')
@@ -172,8 +175,11 @@ const sharesRows = (a: TableSchema, b: TableSchema): boolean =>
   a.descendants?.includes(b.identity) === true || b.descendants?.includes(a.identity) === true
 
 function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: readonly string[], isWritable: boolean): BoundTable {
-  const [{ declared, database, catalog, schema, insertTimes }] = same
-  const { engine, options } = declared.database
+  const { engine, options } = same[0].declared.database
+  const [plain, qualified] = [false, true].map((hasSchema) =>
+    same.find(({ schema }) => engine === 'postgres' && schema.name.includes('.') === hasSchema),
+  )
+  const { declared, database, catalog, schema, insertTimes } = plain ?? same[0]
   const readsSnapshot = (options['isolation'] ?? 'read committed') !== 'read committed'
   const writers = same.map(({ declared }) => declared.options).filter(({ readOnly }) => readOnly !== true)
   const computed = writers.flatMap(({ triggersSet = [] }) => triggersSet)
@@ -190,6 +196,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     database,
     catalog,
     schema,
+    qualifiedName: plain === undefined ? null : (qualified?.schema.name ?? null),
     key,
     isWritable,
     isSerializable: engine === 'sqlite' || readsSnapshot,

@@ -109,6 +109,12 @@ export function refuseSeveralPaths(table: BoundTable, batch: Batch): void {
   throw refusal(table, 'reads a missing row and changes rows, under several search paths. Name the schema in table().')
 }
 
+/** Two declarations of one table share their statements, which is wrong if a search path has made them two tables. */
+export function refuseAmbiguousName(table: BoundTable, batch: Batch): void {
+  if (searchPathsOf(table, batch).every((path) => path === '')) return
+  throw refusal(table, `uses another search path, and also declares '${table.qualifiedName}'. Use SQL for one of the two names.`)
+}
+
 async function canCheck(table: BoundTable, batch: Batch): Promise<boolean> {
   const { catalog, database, schema } = table
   if (schema.hidesRows === true || searchPathsOf(table, batch).some((path) => path !== '')) return false

@@ -11,7 +11,7 @@ import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from
 import type { BoundTable } from './bound-table.ts'
 import type { Binding } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
+import { type CheckContext, type Reruns, refuseAmbiguousName, refuseSeveralPaths } from './doubts.ts'
 import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
 import { ReservedIds } from './reserved-ids.ts'
@@ -61,11 +61,13 @@ export async function runDirectly<T>(
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
   const atRisk = missingRows.tablesAtRisk()
+  const withTwoNames = bindings.flatMap(({ table }) => (table.qualifiedName === null ? [] : [table]))
   // Other runs need not wait for their writes.
-  if (atRisk.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
+  if (atRisk.length + withTwoNames.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
   const doubts = missingRows.doubts()
   return async (context) => {
     await access.ids.settle()
+    for (const table of withTwoNames) refuseAmbiguousName(table, context.batch)
     for (const table of atRisk) refuseSeveralPaths(table, context.batch)
     // A run with a failed statement is rolled back anyway.
     if (doubts.length > 0 && context.batch.failure === null) await reruns.settle(doubts, context)

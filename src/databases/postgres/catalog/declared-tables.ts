@@ -78,6 +78,10 @@ const namesUserObject = `case when adbin is not null
   when typdefault is not null then exists (select from pg_depend where classid = 'pg_type'::regclass and objid = atttypid
     and refobjid not in (typnamespace, typbasetype)) end`
 
+/** The name of the sequence of a row of `pg_attribute` and `pg_attrdef`. */
+const sequenceOfColumn = `coalesce((pg_identify_object('pg_class'::regclass, to_regclass(substring(pg_get_expr(adbin, adrelid) from '^nextval[(]''([^'']+)''::regclass[)]$')), 0)).identity,
+  pg_get_serial_sequence(attrelid::regclass::text, attname))`
+
 /** The type on which the domain of the column `c` is based, through any other domains. */
 const baseTypeOfDomain = `(with recursive base (id, modifier, depth) as (select c.atttypid, -1, 0
   union all select y.typbasetype, y.typtypmod, depth + 1 from base join pg_type y on y.oid = id and y.typtype = 'd')
@@ -137,8 +141,7 @@ const describeQuery = (
       'isExact', not exists (select from pg_collation where not collisdeterministic and oid = any(attcollation
         || array(select id from pg_index, unnest(indkey::int2[], indcollation::oid[]) k (n, id) where indrelid = attrelid and indisunique and n = attnum))),
       'indexColumnsMax', (select coalesce(max(indnatts), 0) from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])),
-      'sequence', coalesce((pg_identify_object('pg_class'::regclass, to_regclass(substring(pg_get_expr(adbin, adrelid) from '^nextval[(]''([^'']+)''::regclass[)]$')), 0)).identity,
-        pg_get_serial_sequence(t.oid::regclass::text, attname)))
+      'sequence', ${sequenceOfColumn})
     from pg_attribute c join pg_type on pg_type.oid = atttypid left join pg_attrdef on adrelid = attrelid and adnum = attnum
     where attrelid = t.oid and attnum > 0 and not attisdropped order by attnum),
   'keys', array(select json_build_object('isPrimary', indisprimary, 'isImmediate', indimmediate, 'columns', ${namesIn('t.oid', '(indkey::int2[])[:indnkeyatts - 1]')})
@@ -306,16 +309,24 @@ export const tableCatalog: TableCatalog = {
     ).then(([row]) => clockIn(row))
   },
 
-  async nextIds(database, { name, sequences }, column, count) {
-    const sequence = sequences?.get(column) ?? null
+  async nextIds(database, { name, identity, sequences }, column, count) {
+    // Under another search path, the name may mean a table with another sequence.
+    const sequence = `case when ${oidOf(name)} = ${identity}::oid then ${literal(sequences?.get(column) ?? '')}
+      else (select ${sequenceOfColumn} from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
+        where attrelid = ${oidOf(name)} and attname = ${literal(column)}) end`
     // Unlike a query on pg_sequence, the function also sees an ALTER SEQUENCE for which `nextval` had to wait.
-    const rows = await database.sql`select nextval(oid) as id, (pg_sequence_parameters(oid)).cycle_option as cycles
-      from (select ${sequence}::text::regclass as oid offset 0) as sequence, generate_series(1, ${count}::int)`
-    if (rows[0]?.['cycles'] === true)
-      throw new HeadraceError(
-        'table-invalid',
-        `nextId() would repeat ids of the table '${name}', because its sequence has CYCLE. Run ALTER SEQUENCE ${sequence} NO CYCLE.`,
-        { details: { table: name } },
+    const parts = [
+      `select nextval(oid) as id, case when (pg_sequence_parameters(oid)).cycle_option then (pg_identify_object('pg_class'::regclass, oid, 0)).identity end as cycling
+      from (select (${sequence})::text::regclass as oid offset 0) as sequence, generate_series(1, `,
+      '::int)',
+    ]
+    const rows = await database.sql(Object.assign(parts, { raw: parts }), count)
+    const invalid = (message: string): HeadraceError => new HeadraceError('table-invalid', message, { details: { table: name } })
+    const [{ id, cycling } = {}] = rows
+    if (id === null) throw invalid(`nextId() needs a sequence, but the table '${name}' in the search path has none for '${column}'.`)
+    if (typeof cycling === 'string')
+      throw invalid(
+        `nextId() would repeat ids of the table '${name}', because its sequence has CYCLE. Run ALTER SEQUENCE ${cycling} NO CYCLE.`,
       )
     return rows.map(({ id }) => BigInt(id as number))
   },
