@@ -7,7 +7,7 @@ import type { Command } from '../command.ts'
 import { CommandsFailed } from './commands-failed.ts'
 import { validateDecision } from './validate-handler-result.ts'
 import { type ClosableHandles, createClosableHandles } from './closable-database-handles.ts'
-import { isStorageError, isRowLocked, decideRetry, postpone, runAgain, runLater } from '../failures/retry-policy.ts'
+import { isStorageError, isRowLocked, decideRetry, postpone, runAgain, runLater, runOtherwise } from '../failures/retry-policy.ts'
 import { readsSnapshot } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
@@ -30,12 +30,14 @@ interface Steps<T> {
   readonly onAccepted?: () => void
 }
 
-export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<void> {
+/** Stops at a command that has thrown `runOtherwise`, and returns it with the commands that follow. */
+export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<readonly Command[]> {
   const { run, finish } = steps
   const { commands, submitted, timeoutMs } = segment
   const { batch, results, limits, contention } = attempt
   const start = performance.now()
   const { saveMs } = results.times
+  let left: readonly Command[] = []
   let handles: ClosableHandles | null = null
   const closeHandles = (): void => {
     handles?.close()
@@ -73,18 +75,23 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       if (HeadraceError.is(error) && error.code === 'handler-timeout')
         throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new CommandsFailed([{ command, error }])
       const violation = violationOf(batch.failure)
-      if (violation !== null && readsSnapshot(command)) throw error
+      if (violation !== null && readsSnapshot(command) && error !== runOtherwise) throw error
       const mustWait = error === runLater || isRowLocked(batch.failure)
       const decide = () => decideRetry(command, error, limits)
-      const mustRerun =
-        !mustWait && (error === runAgain || (violation === null && attempt.violations.suspectTime(command, batch.failure, decide)))
+      const suspectsTime = (): boolean => violation === null && attempt.violations.suspectTime(command, batch.failure, decide)
+      const mustRerun = !mustWait && error !== runOtherwise && (error === runAgain || suspectsTime())
       await batch.rollbackToSavepoint()
       discardResult(attempt, command)
-      if (mustRerun) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
+      if (error === runOtherwise) left = [command]
+      else if (mustRerun) left = await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
       else if (violation === null) recordFailure(attempt, mustWait ? postpone(command, limits) : decide())
-      else if (!handleViolation(attempt, command, violation)) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
+      else if (!handleViolation(attempt, command, violation)) left = await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
     }
     attempt.costs.charge([command])
+    if (left.length === 0) continue
+    left = commands.slice(index)
+    break
   }
   results.times.saveMs = saveMs + performance.now() - start
+  return left
 }

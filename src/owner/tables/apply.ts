@@ -4,10 +4,11 @@
  * applied as a whole, its parts are returned to the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
-import { violationOf } from '../../databases/failure-contract.ts'
+import { isRefusedStatement, violationOf } from '../../databases/failure-contract.ts'
 import type { Command } from '../command.ts'
+import type { Fallback } from '../costs/handler-time-accounting.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
-import { decideRetry } from '../failures/retry-policy.ts'
+import { decideRetry, runOtherwise } from '../failures/retry-policy.ts'
 import { runInSavepoints } from '../batch/run-in-savepoints.ts'
 import { isBatchedWithTables, segmentsBy } from '../batch/split-into-segments.ts'
 import { splitAtViolation } from '../failures/constraint-violations.ts'
@@ -37,19 +38,15 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   const [first] = commands
   if (first === undefined) return
   const isAlone = (command: Command): boolean =>
-    !isBatchedWithTables(command) ||
-    attempt.runsAlone.has(command.entry.command) ||
-    attempt.reruns.get(command.entry.position)?.mustRunAlone === true ||
-    violations.hasRefusedTrial(command.entry) ||
-    violations.mayHaveRefused(command.entry, 'time') ||
-    violations.mayHaveRefused(command.entry, 'id')
+    needsOwnSavepoint(attempt, command) ||
+    (attempt.runsAlone.has(command.entry.command) && attempt.soloRuns.get(command.entry.position) !== 'due')
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
   let layout: BoundTables | undefined
   try {
     layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
     if (layout.unbatchedFallback !== null && !isAlone(first)) {
-      for (const { entry } of commands) attempt.runsAlone.set(entry.command, layout.unbatchedFallback)
+      for (const command of commands) fallBack(attempt, command, layout.unbatchedFallback)
       return requeue(attempt, [commands])
     }
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
@@ -63,6 +60,19 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     for (const times of layout?.insertTimes ?? []) times.undo()
     throw error
   }
+}
+
+const needsOwnSavepoint = ({ reruns, violations }: AttemptState, command: Command): boolean =>
+  !isBatchedWithTables(command) ||
+  reruns.get(command.entry.position)?.mustRunAlone === true ||
+  violations.hasRefusedTrial(command.entry) ||
+  violations.mayHaveRefused(command.entry, 'time') ||
+  violations.mayHaveRefused(command.entry, 'id')
+
+/** Makes all commands of this name run alone, because they probably need the fallback too. */
+function fallBack({ runsAlone, soloRuns }: AttemptState, { entry }: Command, fallback: Fallback): void {
+  runsAlone.set(entry.command, fallback)
+  if (soloRuns.has(entry.position)) soloRuns.set(entry.position, 'fell-back')
 }
 
 const definitionOf = ({ definition }: Command): AnyCommand => definition as AnyCommand
@@ -90,14 +100,18 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const { batch, results, heartbeats } = attempt
   const segment = segmentOf(attempt, commands)
   const { timeoutMs } = segment
-  await runInSavepoints(attempt, segment, {
+  const [solo, ...others] = await runInSavepoints(attempt, segment, {
     async run(context) {
       for (const times of layout.insertTimes) times.beginCommand(attempt.violations.mayHaveRefused(context, 'time'))
       return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )
     },
-    finish(check, { entry: { acceptedAt } }) {
+    finish(check, command) {
+      const { acceptedAt, position } = command.entry
+      // A refused write has changed what the handler could read, and so may have kept it from rejecting. Without the fallback,
+      // which may be another command's, the write would not have been sent yet.
+      if (isRefusedStatement(batch.failure) && !attempt.soloRuns.has(position) && !needsOwnSavepoint(attempt, command)) throw runOtherwise
       heartbeats.alive(timeoutMs)
       return check({ batch, timeoutMs, acceptedAt, isFirst: results.outcomes.size === 0 })
     },
@@ -107,6 +121,10 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
   if (batch.failure === null) await layout.verify()
+  if (solo === undefined) return
+  attempt.soloRuns.set(solo.entry.position, 'due')
+  attempt.violations.guard([solo], null)
+  requeue(attempt, others.length === 0 ? [[solo]] : [[solo], others])
 }
 
 /**
@@ -162,7 +180,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     checkDeferred: async () => batch.endScope?.(false),
     awaitPrepared: layout.awaitPrepared,
     skips: (command) => skipIfHeldBack(attempt, command),
-    mustRunAlone: ({ entry }, fallback) => attempt.runsAlone.set(entry.command, fallback),
+    mustRunAlone: (command, fallback) => fallBack(attempt, command, fallback),
     settle: (command, run) => settle(attempt, command, run),
     heartbeat: () => heartbeats.alive(timeoutMs),
     call(run, signal) {

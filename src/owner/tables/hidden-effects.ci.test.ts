@@ -8,7 +8,7 @@ import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.t
 import { onlyOn } from '../../dev-servers/mysql.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { postgres } from '../../entries/postgres.ts'
-import { accept, type Row, table } from '../../index.ts'
+import { accept, type Row, reject, table } from '../../index.ts'
 
 /** Lets three commands insert a cart and a line each, and returns the numbers that the lines have got, less their carts' ids. */
 async function numbersOfLines(engine: Engine, schema: string, usesNextId = false): Promise<unknown[]> {
@@ -181,6 +181,28 @@ async function describeDoc(schema: string) {
 }
 
 const noPostgres = serverMissing('postgres')
+
+it.for(['sqlite', 'mariadb', 'postgres'] as const)(
+  "lets a handler reject after a duplicate insert on %s, despite another command's fallback",
+  { timeout: 60_000 },
+  async (engine, context) => {
+    context.skip(engine !== 'sqlite' && serverMissing(engine) !== null)
+    const { handle } = await openDatabase(
+      engine,
+      'create table sale (id int not null primary key, n int, twice int generated always as (n * 2) stored); insert into sale (id, n) values (1, 0)',
+    )
+    const shop = await startSteps({ sales: table<{ id: number }>(handle, 'sale').key('id') }, { constraints: { '*': 'taken' } })
+    const sell =
+      (id: number, n: number): Step =>
+      async ({ sales }) => {
+        sales.insert({ id, n })
+        const sale = await sales.get(id)
+        return sale.n > 9 ? reject('too-many') : accept(sale.n > 5 ? sale.twice : sale.n)
+      }
+    const steps = [sell(2, 6), sell(1, 10), sell(3, 1), sell(1, 2), sell(1, 7), sell(3, 10), sell(3, 3), sell(4, 8)]
+    expect(await shop.batch(...steps)).toEqual([12, 'too-many', 1, 'taken', 'taken', 'too-many', 'taken', 16])
+  },
+)
 
 it.for(['postgres', 'mariadb'] as const)(
   'shows a row that was inserted through a view on %s, despite triggersSet',
