@@ -194,6 +194,8 @@ export interface TableCatalog {
    * resolves with the database's time.
    */
   verify(database: ReadDatabase, tables: readonly TableSchema[]): Promise<Clock | undefined>
+  /** Resolves with true if the session's search path has made the table's name mean another table, or none. */
+  isHidden?(database: ReadDatabase, table: TableSchema): Promise<boolean>
   /**
    * Reserves unused values of an integer column, in ascending order. Once the batch has committed, they are never returned
    * again. SQLite calls `onTaken` if it may have given the last value to a row without an id, later in the batch.

@@ -112,7 +112,7 @@ export class BoundTables {
 
 function unbatchedFallbackOf(tables: readonly BoundTable[]): Fallback | null {
   for (const { schema, isWritable, qualifiedName } of tables) {
-    // See `refuseAmbiguousName`.
+    // See `ambiguousNameError`.
     if (qualifiedName !== null && tables.some((each) => each.schema.changesSettings === true))
       return { reason: 'two-keys', table: schema.name, detail: null }
     const fallback = (detail: string): Fallback => ({ reason: 'side-effects', table: schema.name, detail })

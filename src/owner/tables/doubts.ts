@@ -110,10 +110,8 @@ export function refuseSeveralPaths(table: BoundTable, batch: Batch): void {
 }
 
 /** Two declarations of one table share their statements, which is wrong if a search path has made them two tables. */
-export function refuseAmbiguousName(table: BoundTable, batch: Batch): void {
-  if (searchPathsOf(table, batch).every((path) => path === '')) return
-  throw refusal(table, `uses another search path, and also declares '${table.qualifiedName}'. Use SQL for one of the two names.`)
-}
+export const ambiguousNameError = (table: BoundTable): HeadraceError =>
+  refusal(table, `uses a search path that hides '${table.qualifiedName}', which it declares too. Use SQL for one of the two tables.`)
 
 async function canCheck(table: BoundTable, batch: Batch): Promise<boolean> {
   const { catalog, database, schema } = table

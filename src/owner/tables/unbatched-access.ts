@@ -11,7 +11,7 @@ import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from
 import type { BoundTable } from './bound-table.ts'
 import type { Binding } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { type CheckContext, type Reruns, refuseAmbiguousName, refuseSeveralPaths } from './doubts.ts'
+import { ambiguousNameError, type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
 import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
 import { ReservedIds } from './reserved-ids.ts'
@@ -61,13 +61,12 @@ export async function runDirectly<T>(
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
   const atRisk = missingRows.tablesAtRisk()
-  const withTwoNames = bindings.flatMap(({ table }) => (table.qualifiedName === null ? [] : [table]))
   // Other runs need not wait for their writes.
-  if (atRisk.length + withTwoNames.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
+  if (atRisk.length > 0 || missingRows.doubts().length > 0) await Promise.all(access.statements)
   const doubts = missingRows.doubts()
   return async (context) => {
     await access.ids.settle()
-    for (const table of withTwoNames) refuseAmbiguousName(table, context.batch)
+    for (const table of await Promise.all(access.hiddenTables)) if (table !== null) throw ambiguousNameError(table)
     for (const table of atRisk) refuseSeveralPaths(table, context.batch)
     // A run with a failed statement is rolled back anyway.
     if (doubts.length > 0 && context.batch.failure === null) await reruns.settle(doubts, context)
@@ -89,6 +88,8 @@ class DirectAccess extends TableAccess {
   readonly end = deferred<{ readonly result: unknown; readonly hasFailed: boolean }>()
   /** The statements that the handler does not await. They never reject, because the batch records their failures. */
   readonly statements: Promise<void>[] = []
+  /** For each call on a table with two names: the table, if the search path has hidden it. */
+  readonly hiddenTables: Promise<BoundTable | null>[] = []
   readonly ids: ReservedIds
   readonly #reruns: Reruns
   readonly #usedTables = new Set<BoundTable>()
@@ -121,7 +122,7 @@ class DirectAccess extends TableAccess {
 
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
-    this.lockFirst(shape.table)
+    this.#beforeCall(shape.table)
     this.ids.write(write, () => {
       // An earlier lock on the key may belong to a table of another search path.
       if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
@@ -143,6 +144,12 @@ class DirectAccess extends TableAccess {
     }
   }
 
+  #beforeCall(table: BoundTable): void {
+    const isHidden = table.qualifiedName === null ? undefined : table.catalog.isHidden?.(table.database, table.schema)
+    if (isHidden !== undefined) this.hiddenTables.push(isHidden.then((is) => (is ? table : null)).catch(() => null))
+    this.lockFirst(table)
+  }
+
   #followsLock(table: BoundTable): boolean {
     return table.spansDatabases && this.missingRows.lockCount > 0
   }
@@ -154,7 +161,7 @@ class DirectAccess extends TableAccess {
   #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
-      this.lockFirst(call.table)
+      this.#beforeCall(call.table)
       const { writeCount } = this
       const { lockCount } = this.missingRows
       this.#pendingReads += 1

@@ -290,6 +290,9 @@ export const tableCatalog: TableCatalog = {
     return (await runQuery(database, query)).length > 0
   },
 
+  isHidden: async (database, { name, identity }) =>
+    (await runQuery(database, `select 1 where ${oidOf(name)} is distinct from ${identity}::oid`)).length > 0,
+
   async readMayWrite(database, name) {
     const relation = literal(name.slice(name.lastIndexOf('.') + 1))
     const query = `select 1 from pg_class where relname in (${relation}::name, lower(${relation})::name)
@@ -310,9 +313,13 @@ export const tableCatalog: TableCatalog = {
   },
 
   async nextIds(database, { name, identity, sequences }, column, count) {
-    // Under another search path, the name may mean a table with another sequence.
-    const sequence = `case when ${oidOf(name)} = ${identity}::oid then ${literal(sequences?.get(column) ?? '')}
-      else (select ${sequenceOfColumn} from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
+    // Under another search path, the name may mean a table with another sequence, or a view of the declared table.
+    const declared = literal(sequences?.get(column) ?? '')
+    const isViewOfDeclared = `exists (select from pg_rewrite join pg_depend on classid = 'pg_rewrite'::regclass and objid = pg_rewrite.oid
+      where ev_class = attrelid and ev_type = '1' and refobjid = ${identity}::oid)`
+    const sequence = `case when ${oidOf(name)} = ${identity}::oid then ${declared}
+      else (select coalesce(${sequenceOfColumn}, case when ${isViewOfDeclared} then ${declared} end)
+        from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
         where attrelid = ${oidOf(name)} and attname = ${literal(column)}) end`
     // Unlike a query on pg_sequence, the function also sees an ALTER SEQUENCE for which `nextval` had to wait.
     const parts = [
