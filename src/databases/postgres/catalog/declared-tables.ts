@@ -315,8 +315,9 @@ export const tableCatalog: TableCatalog = {
   async nextIds(database, { name, identity, sequences }, column, count) {
     // Under another search path, the name may mean a table with another sequence, or a view of the declared table.
     const declared = literal(sequences?.get(column) ?? '')
-    const isViewOfDeclared = `exists (select from pg_rewrite join pg_depend on classid = 'pg_rewrite'::regclass and objid = pg_rewrite.oid
-      where ev_class = attrelid and ev_type = '1' and refobjid = ${identity}::oid)`
+    const isViewOfDeclared = `pg_column_is_updatable(attrelid, attnum, false) and (select bool_and(refobjid = ${identity}::oid)
+      from pg_rewrite join pg_depend on classid = 'pg_rewrite'::regclass and objid = pg_rewrite.oid
+      where ev_class = attrelid and refclassid = 'pg_class'::regclass and refobjid <> attrelid)`
     const sequence = `case when ${oidOf(name)} = ${identity}::oid then ${declared}
       else (select coalesce(${sequenceOfColumn}, case when ${isViewOfDeclared} then ${declared} end)
         from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
