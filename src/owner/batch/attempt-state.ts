@@ -100,8 +100,8 @@ export interface AttemptState extends HandlerContext {
   readonly isRetry: boolean
   /** The names of the table commands that turned out to need their own savepoint in this attempt, each with the reason. */
   readonly runsAlone: Map<string, Fallback>
-  /** By the position of a command: whether it must run speculatively despite `runsAlone`, or has then needed a fallback itself. */
-  readonly soloRuns: Map<number, 'due' | 'fell-back'>
+  /** The commands whose own runs have shown that. */
+  readonly fellBack: Set<Command>
   /** By the position of the command. */
   readonly reruns: Map<number, Reruns>
   /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */

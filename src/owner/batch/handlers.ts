@@ -79,7 +79,7 @@ export async function callHandlers(
     mayDefer,
     isRetry,
     runsAlone: new Map(),
-    soloRuns: new Map(),
+    fellBack: new Set(),
     reruns: new Map(),
     batch,
     results,
@@ -117,7 +117,7 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
     return
   }
   if (contention.watchesHandlers && !('run' in handlers)) await contention.beforeHandler(batch, segment.commands)
-  if ('run' in handlers) return void (await runInSavepoints(attempt, segment, handlers))
+  if ('run' in handlers) return runInSavepoints(attempt, segment, handlers)
   try {
     if (violations.hasFailed(first)) await decideInParts(attempt, segment.commands, handlers, null)
     else await decideSegment(attempt, segment, handlers)

@@ -1,13 +1,13 @@
 /** Calls `run` for one command at a time, each inside a savepoint, so that a command that rejects or throws can be rolled back alone. */
 import type { Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
-import { unwrapOrmError, violationOf } from '../../databases/failure-contract.ts'
+import { isRefusedStatement, unwrapOrmError, violationOf } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { CommandsFailed } from './commands-failed.ts'
 import { validateDecision } from './validate-handler-result.ts'
 import { type ClosableHandles, createClosableHandles } from './closable-database-handles.ts'
-import { isStorageError, isRowLocked, decideRetry, postpone, runAgain, runLater, runOtherwise } from '../failures/retry-policy.ts'
+import { isStorageError, isRowLocked, decideRetry, postpone, runAgain, runLater } from '../failures/retry-policy.ts'
 import { readsSnapshot } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
@@ -22,22 +22,22 @@ import {
   externalTimeoutCause,
 } from './attempt-state.ts'
 
-interface Steps<T> {
+export interface Steps<T> {
   readonly run: (context: Parameters<RunHandler<unknown, Handles, Decision>['run']>[0]) => Promise<T> | T
   /** Turns the result of `run` into the decision. Its time does not count against the handler. */
   readonly finish?: (result: T, command: Command) => Promise<Decision>
   /** Called once the database has accepted the writes of a command. */
   readonly onAccepted?: () => void
+  /** Called after a refused statement has been rolled back. Resolves with true if it has given the command another result. */
+  readonly afterRefusal?: (command: Command) => Promise<boolean>
 }
 
-/** Stops at a command that has thrown `runOtherwise`, and returns it with the commands that follow. */
-export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<readonly Command[]> {
+export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<void> {
   const { run, finish } = steps
   const { commands, submitted, timeoutMs } = segment
-  const { batch, results, limits, contention } = attempt
+  const { batch, results, contention } = attempt
   const start = performance.now()
   const { saveMs } = results.times
-  let left: readonly Command[] = []
   let handles: ClosableHandles | null = null
   const closeHandles = (): void => {
     handles?.close()
@@ -74,24 +74,26 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       if (isStorageError(batch.failure)) throw error
       if (HeadraceError.is(error) && error.code === 'handler-timeout')
         throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new CommandsFailed([{ command, error }])
-      const violation = violationOf(batch.failure)
-      if (violation !== null && readsSnapshot(command) && error !== runOtherwise) throw error
-      const mustWait = error === runLater || isRowLocked(batch.failure)
-      const decide = () => decideRetry(command, error, limits)
-      const suspectsTime = (): boolean => violation === null && attempt.violations.suspectTime(command, batch.failure, decide)
-      const mustRerun = !mustWait && error !== runOtherwise && (error === runAgain || suspectsTime())
+      const { failure } = batch
+      if (violationOf(failure) !== null && readsSnapshot(command)) throw error
       await batch.rollbackToSavepoint()
       discardResult(attempt, command)
-      if (error === runOtherwise) left = [command]
-      else if (mustRerun) left = await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
-      else if (violation === null) recordFailure(attempt, mustWait ? postpone(command, limits) : decide())
-      else if (!handleViolation(attempt, command, violation)) left = await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
+      const isHandled =
+        (isRefusedStatement(failure) && (await steps.afterRefusal?.(command))) || handleFailure(attempt, command, error, failure)
+      if (!isHandled) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
     }
     attempt.costs.charge([command])
-    if (left.length === 0) continue
-    left = commands.slice(index)
-    break
   }
   results.times.saveMs = saveMs + performance.now() - start
-  return left
+}
+
+/** `failure` is the database's error, if there was one. Returns false if the command must run again immediately. */
+function handleFailure(attempt: AttemptState, command: Command, error: unknown, failure: unknown): boolean {
+  const violation = violationOf(failure)
+  const mustWait = error === runLater || isRowLocked(failure)
+  const decide = () => decideRetry(command, error, attempt.limits)
+  if (!mustWait && (error === runAgain || (violation === null && attempt.violations.suspectTime(command, failure, decide)))) return false
+  if (violation !== null) return handleViolation(attempt, command, violation)
+  recordFailure(attempt, mustWait ? postpone(command, attempt.limits) : decide())
+  return true
 }

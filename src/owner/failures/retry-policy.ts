@@ -33,8 +33,6 @@ const messageMax = 2_000
 /** Thrown around a handler to roll back its changes, and to call it again: in this batch, or in a later one. Neither counts as a failure. */
 export const runAgain = new Error('The command must run again.')
 export const runLater = new Error('The command must run in a later batch.')
-/** Like `runAgain`, but the caller of `runInSavepoints` decides how. */
-export const runOtherwise = new Error('The command must run in another way.')
 
 /** Errors that recur on every attempt with the same input. */
 const permanentCodes: readonly ErrorCode[] = [

@@ -6,10 +6,9 @@
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { isRefusedStatement, violationOf } from '../../databases/failure-contract.ts'
 import type { Command } from '../command.ts'
-import type { Fallback } from '../costs/handler-time-accounting.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
-import { decideRetry, runOtherwise } from '../failures/retry-policy.ts'
-import { runInSavepoints } from '../batch/run-in-savepoints.ts'
+import { decideRetry } from '../failures/retry-policy.ts'
+import { runInSavepoints, type Steps } from '../batch/run-in-savepoints.ts'
 import { isBatchedWithTables, segmentsBy } from '../batch/split-into-segments.ts'
 import { splitAtViolation } from '../failures/constraint-violations.ts'
 import {
@@ -26,27 +25,26 @@ import {
   skipIfHeldBack,
   submittedOf,
 } from '../batch/attempt-state.ts'
+import type { CheckContext } from './doubts.ts'
 import { runDirectly } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
 import { BoundTables } from './declared-table-registry.ts'
 import type { SpeculativeRun } from './speculative-handler-run.ts'
-import { TableSegment } from './speculative-executor.ts'
+import { type SegmentHost, TableSegment } from './speculative-executor.ts'
 
 export async function applyTables(attempt: AttemptState, candidates: readonly Command[]): Promise<void> {
   const { batch, violations, contention, schemas } = attempt
   const commands = candidates.filter((command) => !skipIfHeldBack(attempt, command))
   const [first] = commands
   if (first === undefined) return
-  const isAlone = (command: Command): boolean =>
-    needsOwnSavepoint(attempt, command) ||
-    (attempt.runsAlone.has(command.entry.command) && attempt.soloRuns.get(command.entry.position) !== 'due')
+  const isAlone = (command: Command): boolean => attempt.runsAlone.has(command.entry.command) || needsOwnSavepoint(attempt, command)
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
   let layout: BoundTables | undefined
   try {
     layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
     if (layout.unbatchedFallback !== null && !isAlone(first)) {
-      for (const command of commands) fallBack(attempt, command, layout.unbatchedFallback)
+      for (const { entry } of commands) attempt.runsAlone.set(entry.command, layout.unbatchedFallback)
       return requeue(attempt, [commands])
     }
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
@@ -62,18 +60,13 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   }
 }
 
-const needsOwnSavepoint = ({ reruns, violations }: AttemptState, command: Command): boolean =>
+const needsOwnSavepoint = ({ fellBack, reruns, violations }: AttemptState, command: Command): boolean =>
   !isBatchedWithTables(command) ||
+  fellBack.has(command) ||
   reruns.get(command.entry.position)?.mustRunAlone === true ||
   violations.hasRefusedTrial(command.entry) ||
   violations.mayHaveRefused(command.entry, 'time') ||
   violations.mayHaveRefused(command.entry, 'id')
-
-/** Makes all commands of this name run alone, because they probably need the fallback too. */
-function fallBack({ runsAlone, soloRuns }: AttemptState, { entry }: Command, fallback: Fallback): void {
-  runsAlone.set(entry.command, fallback)
-  if (soloRuns.has(entry.position)) soloRuns.set(entry.position, 'fell-back')
-}
 
 const definitionOf = ({ definition }: Command): AnyCommand => definition as AnyCommand
 const handlerOf = (command: Command): ((context: object) => Promise<Decision> | Decision) =>
@@ -100,31 +93,56 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const { batch, results, heartbeats } = attempt
   const segment = segmentOf(attempt, commands)
   const { timeoutMs } = segment
-  const [solo, ...others] = await runInSavepoints(attempt, segment, {
+  // A refused write changes what the handler can read, and so what it decides. That must not depend on another command's fallback.
+  const sharesFallback = (command: Command): boolean => layout.unbatchedFallback === null && !needsOwnSavepoint(attempt, command)
+  const steps: Steps<(context: CheckContext) => Promise<Decision>> = {
     async run(context) {
       for (const times of layout.insertTimes) times.beginCommand(attempt.violations.mayHaveRefused(context, 'time'))
       return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
         handler({ ...context, tables }),
       )
     },
-    finish(check, command) {
-      const { acceptedAt, position } = command.entry
-      // A refused write has changed what the handler could read, and so may have kept it from rejecting. Without the fallback,
-      // which may be another command's, the write would not have been sent yet.
-      if (isRefusedStatement(batch.failure) && !attempt.soloRuns.has(position) && !needsOwnSavepoint(attempt, command)) throw runOtherwise
+    async finish(check, command) {
       heartbeats.alive(timeoutMs)
-      return check({ batch, timeoutMs, acceptedAt, isFirst: results.outcomes.size === 0 })
+      const decision = await check({ batch, timeoutMs, acceptedAt: command.entry.acceptedAt, isFirst: results.outcomes.size === 0 })
+      if (isRefusedStatement(batch.failure) && sharesFallback(command)) throw batch.failure
+      return decision
+    },
+    async afterRefusal(command) {
+      if (!sharesFallback(command) || (await refusalStands(attempt, command, layout))) return false
+      if (attempt.fellBack.has(command)) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
+      return true
     },
     onAccepted() {
       for (const times of layout.insertTimes) times.recordAccepted()
     },
-  })
+  }
+  await runInSavepoints(attempt, segment, steps)
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
   if (batch.failure === null) await layout.verify()
-  if (solo === undefined) return
-  attempt.soloRuns.set(solo.entry.position, 'due')
-  attempt.violations.guard([solo], null)
-  requeue(attempt, others.length === 0 ? [[solo]] : [[solo], others])
+}
+
+/**
+ * Runs a command speculatively, and drops its writes. Resolves with true if the database's refusal stands, because the handler
+ * accepts or a read is refused too. Otherwise the command has got its result, or needs a fallback itself.
+ */
+async function refusalStands(attempt: AttemptState, command: Command, layout: BoundTables): Promise<boolean> {
+  const { batch } = attempt
+  let isRefused = false
+  const settleWithoutWrites = (_: Command, run: SpeculativeRun): boolean => {
+    isRefused = settle(attempt, command, run)
+    if (isRefused) discardResult(attempt, command)
+    return false
+  }
+  await batch.savepoint()
+  try {
+    await new TableSegment({ ...hostOf(attempt, [command], layout), settle: settleWithoutWrites }).apply([command])
+  } catch (error) {
+    if (!isRefusedStatement(batch.failure)) throw error
+    isRefused = true
+  }
+  await batch.rollbackToSavepoint()
+  return isRefused
 }
 
 /**
@@ -167,33 +185,10 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
  * the batch, the last writes are sent together with the commit.
  */
 async function applyTogether(attempt: AttemptState, commands: readonly Command[], layout: BoundTables, mayDefer: boolean): Promise<void> {
-  const { batch, results, limits, heartbeats, schemas } = attempt
+  const { batch, results, limits, schemas } = attempt
   const startedAt = performance.now()
-  const timeoutMsOf = (command: Command): number => definitionOf(command).options.timeoutMs ?? limits.handlerTimeoutMs
-  const timeoutMs = commands.reduce((longest, command) => Math.max(longest, timeoutMsOf(command)), 0)
-  const roundTrip = <T>(start: () => Promise<T>, ms = timeoutMs): Promise<T> =>
-    callHandler(attempt, { commands, timeoutMs: ms }, 'statements', () => batch.pipelineCalls?.(start, false) ?? start())
-  const segment = new TableSegment({
-    costs: attempt.costs,
-    timeoutMsOf,
-    roundTrip,
-    checkDeferred: async () => batch.endScope?.(false),
-    awaitPrepared: layout.awaitPrepared,
-    skips: (command) => skipIfHeldBack(attempt, command),
-    mustRunAlone: (command, fallback) => fallBack(attempt, command, fallback),
-    settle: (command, run) => settle(attempt, command, run),
-    heartbeat: () => heartbeats.alive(timeoutMs),
-    call(run, signal) {
-      const { command } = run
-      const tables = tablesOf(layout.bindingsOf(definitionOf(command)), run)
-      run.submitted = submittedOf(command, inputForHandler(attempt.inputs, command))
-      if (command.entry.followUp !== undefined)
-        return handlerOf(command)(Object.assign({ tables, databases: noDatabases, signal }, run.submitted))
-      // The fields are listed explicitly, because an object spread with additional fields is slow on Node 20.
-      const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
-      return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })
-    },
-  })
+  const host = hostOf(attempt, commands, layout)
+  const segment = new TableSegment(host)
   const count = await segment.apply(commands)
   if (count < commands.length) requeue(attempt, [commands.slice(count)])
   const decidedAt = performance.now()
@@ -206,7 +201,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   // rethrown unchanged.
   const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify()])])
   // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
-  const [, [verified]] = await roundTrip(finish, Math.max(timeoutMs, limits.statementTimeoutMs))
+  const [, [verified]] = await host.roundTrip(finish, Math.max(host.timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
   try {
     await endScope(attempt, commands)
@@ -215,6 +210,39 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
     throw error
   }
   results.times.saveMs += performance.now() - decidedAt
+}
+
+function hostOf(attempt: AttemptState, commands: readonly Command[], layout: BoundTables) {
+  const { batch, limits, heartbeats } = attempt
+  const timeoutMsOf = (command: Command): number => definitionOf(command).options.timeoutMs ?? limits.handlerTimeoutMs
+  const timeoutMs = commands.reduce((longest, command) => Math.max(longest, timeoutMsOf(command)), 0)
+  const roundTrip = <T>(start: () => Promise<T>, ms = timeoutMs): Promise<T> =>
+    callHandler(attempt, { commands, timeoutMs: ms }, 'statements', () => batch.pipelineCalls?.(start, false) ?? start())
+  return {
+    timeoutMs,
+    costs: attempt.costs,
+    timeoutMsOf,
+    roundTrip,
+    checkDeferred: async () => batch.endScope?.(false),
+    awaitPrepared: layout.awaitPrepared,
+    skips: (command) => skipIfHeldBack(attempt, command),
+    mustRunAlone(command, fallback) {
+      attempt.runsAlone.set(command.entry.command, fallback)
+      attempt.fellBack.add(command)
+    },
+    settle: (command, run) => settle(attempt, command, run),
+    heartbeat: () => heartbeats.alive(timeoutMs),
+    call(run, signal) {
+      const { command } = run
+      const tables = tablesOf(layout.bindingsOf(definitionOf(command)), run)
+      run.submitted = submittedOf(command, inputForHandler(attempt.inputs, command))
+      if (command.entry.followUp !== undefined)
+        return handlerOf(command)(Object.assign({ tables, databases: noDatabases, signal }, run.submitted))
+      // The fields are listed explicitly, because an object spread with additional fields is slow on Node 20.
+      const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
+      return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })
+    },
+  } satisfies SegmentHost & { timeoutMs: number }
 }
 
 function settle(attempt: AttemptState, command: Command, run: SpeculativeRun): boolean {
