@@ -313,14 +313,9 @@ export const tableCatalog: TableCatalog = {
   },
 
   async nextIds(database, { name, identity, sequences }, column, count) {
-    // Under another search path, the name may mean a table with another sequence, or a view of the declared table.
-    const declared = literal(sequences?.get(column) ?? '')
-    const isViewOfDeclared = `pg_column_is_updatable(attrelid, attnum, false) and (select bool_and(refobjid = ${identity}::oid)
-      from pg_rewrite join pg_depend on classid = 'pg_rewrite'::regclass and objid = pg_rewrite.oid
-      where ev_class = attrelid and refclassid = 'pg_class'::regclass and refobjid <> attrelid)`
-    const sequence = `case when ${oidOf(name)} = ${identity}::oid then ${declared}
-      else (select coalesce(${sequenceOfColumn}, case when ${isViewOfDeclared} then ${declared} end)
-        from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
+    // Under another search path, the name may mean a table with another sequence.
+    const sequence = `case when ${oidOf(name)} = ${identity}::oid then ${literal(sequences?.get(column) ?? '')}
+      else (select ${sequenceOfColumn} from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
         where attrelid = ${oidOf(name)} and attname = ${literal(column)}) end`
     // Unlike a query on pg_sequence, the function also sees an ALTER SEQUENCE for which `nextval` had to wait.
     const parts = [
@@ -331,7 +326,10 @@ export const tableCatalog: TableCatalog = {
     const rows = await database.sql(Object.assign(parts, { raw: parts }), count)
     const invalid = (message: string): HeadraceError => new HeadraceError('table-invalid', message, { details: { table: name } })
     const [{ id, cycling } = {}] = rows
-    if (id === null) throw invalid(`nextId() needs a sequence, but the table '${name}' in the search path has none for '${column}'.`)
+    if (id === null)
+      throw invalid(
+        `nextId() needs a sequence, but '${name}' in the search path has none for '${column}'. Give that column a default with nextval(), also in a view.`,
+      )
     if (typeof cycling === 'string')
       throw invalid(
         `nextId() would repeat ids of the table '${name}', because its sequence has CYCLE. Run ALTER SEQUENCE ${cycling} NO CYCLE.`,
