@@ -100,7 +100,7 @@ export interface AttemptState extends HandlerContext {
   readonly isRetry: boolean
   /** The names of the table commands that turned out to need their own savepoint in this attempt, each with the reason. */
   readonly runsAlone: Map<string, Fallback>
-  /** The commands whose own runs have shown that. */
+  /** The commands that need it even when they run speculatively without any other command. */
   readonly fellBack: Set<Command>
   /** By the position of the command. */
   readonly reruns: Map<number, Reruns>

@@ -228,7 +228,8 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
     skips: (command) => skipIfHeldBack(attempt, command),
     mustRunAlone(command, fallback) {
       attempt.runsAlone.set(command.entry.command, fallback)
-      attempt.fellBack.add(command)
+      // The writes or the table declarations of other commands can cause a fallback too.
+      if (commands.length === 1) attempt.fellBack.add(command)
     },
     settle: (command, run) => settle(attempt, command, run),
     heartbeat: () => heartbeats.alive(timeoutMs),

@@ -1,14 +1,15 @@
 /** Tests that a batch gives the same result as single commands, if a default, a domain, a policy or a trigger acts on a write. */
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { afterTest } from '../../../test/support/apps.ts'
+import { afterTest, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
 import { onlyOn } from '../../dev-servers/mysql.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import type { postgres } from '../../entries/postgres.ts'
-import { accept, type Row, reject, table } from '../../index.ts'
+import { accept, command, defineApp, type Row, reject, table } from '../../index.ts'
 
 /** Lets three commands insert a cart and a line each, and returns the numbers that the lines have got, less their carts' ids. */
 async function numbersOfLines(engine: Engine, schema: string, usesNextId = false): Promise<unknown[]> {
@@ -203,6 +204,21 @@ it.for(['sqlite', 'mariadb', 'postgres'] as const)(
     expect(await shop.batch(...steps)).toEqual([12, 'too-many', 1, 'taken', 'taken', 'too-many', 'taken', 16])
   },
 )
+
+it("lets a handler reject after a duplicate insert, despite another command's declaration of the table", async () => {
+  const { handle } = await openDatabase('sqlite', 'create table sale (id int primary key, code int unique); insert into sale values (1, 1)')
+  const declare = (key: string) => ({ input: z.null(), key: () => key, tables: { sales: table(handle, 'sale').key(key) } })
+  const sell = command('sell', {
+    ...declare('id'),
+    async run({ tables: { sales } }) {
+      sales.insert({ id: 2, code: 1 })
+      return (await sales.get(2)) === null ? accept() : reject('too-many')
+    },
+  })
+  const look = command('look', { ...declare('code'), run: async ({ tables: { sales } }) => accept(await sales.get(1)) })
+  const app = await startForTest(defineApp({ name: 'shop', dataDir: temporaryFolder(), commands: [sell, look] }))
+  expect(await Promise.all([app.submit(sell, null), app.submit(look, null)])).toMatchObject([{ code: 'too-many' }, { status: 'committed' }])
+})
 
 it.for(['postgres', 'mariadb'] as const)(
   'shows a row that was inserted through a view on %s, despite triggersSet',
