@@ -100,8 +100,6 @@ export interface AttemptState extends HandlerContext {
   readonly isRetry: boolean
   /** The names of the table commands that turned out to need their own savepoint in this attempt, each with the reason. */
   readonly runsAlone: Map<string, Fallback>
-  /** The commands that need it even when they run speculatively without any other command. */
-  readonly fellBack: Set<Command>
   /** By the position of the command. */
   readonly reruns: Map<number, Reruns>
   /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */

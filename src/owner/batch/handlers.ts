@@ -79,7 +79,6 @@ export async function callHandlers(
     mayDefer,
     isRetry,
     runsAlone: new Map(),
-    fellBack: new Set(),
     reruns: new Map(),
     batch,
     results,

@@ -22,14 +22,14 @@ import {
   externalTimeoutCause,
 } from './attempt-state.ts'
 
-export interface Steps<T> {
+interface Steps<T> {
   readonly run: (context: Parameters<RunHandler<unknown, Handles, Decision>['run']>[0]) => Promise<T> | T
   /** Turns the result of `run` into the decision. Its time does not count against the handler. */
   readonly finish?: (result: T, command: Command) => Promise<Decision>
   /** Called once the database has accepted the writes of a command. */
   readonly onAccepted?: () => void
   /** Called after a refused statement has been rolled back. Resolves with true if it has given the command another result. */
-  readonly afterRefusal?: (command: Command) => Promise<boolean>
+  readonly afterRefusal?: ((command: Command) => Promise<boolean>) | undefined
 }
 
 export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment, steps: Steps<T>): Promise<void> {

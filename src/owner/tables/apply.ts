@@ -8,7 +8,7 @@ import { isRefusedStatement, violationOf } from '../../databases/failure-contrac
 import type { Command } from '../command.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
 import { decideRetry } from '../failures/retry-policy.ts'
-import { runInSavepoints, type Steps } from '../batch/run-in-savepoints.ts'
+import { runInSavepoints } from '../batch/run-in-savepoints.ts'
 import { isBatchedWithTables, segmentsBy } from '../batch/split-into-segments.ts'
 import { splitAtViolation } from '../failures/constraint-violations.ts'
 import {
@@ -25,7 +25,6 @@ import {
   skipIfHeldBack,
   submittedOf,
 } from '../batch/attempt-state.ts'
-import type { CheckContext } from './doubts.ts'
 import { runDirectly } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
 import { BoundTables } from './declared-table-registry.ts'
@@ -37,7 +36,13 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   const commands = candidates.filter((command) => !skipIfHeldBack(attempt, command))
   const [first] = commands
   if (first === undefined) return
-  const isAlone = (command: Command): boolean => attempt.runsAlone.has(command.entry.command) || needsOwnSavepoint(attempt, command)
+  const isAlone = (command: Command): boolean =>
+    !isBatchedWithTables(command) ||
+    attempt.runsAlone.has(command.entry.command) ||
+    attempt.reruns.get(command.entry.position)?.mustRunAlone === true ||
+    violations.hasRefusedTrial(command.entry) ||
+    violations.mayHaveRefused(command.entry, 'time') ||
+    violations.mayHaveRefused(command.entry, 'id')
   const parts = segmentsBy(commands, (command) => (isAlone(command) ? command.entry.command : ''))
   if (parts.length > 1) return requeue(attempt, parts)
   let layout: BoundTables | undefined
@@ -59,14 +64,6 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     throw error
   }
 }
-
-const needsOwnSavepoint = ({ fellBack, reruns, violations }: AttemptState, command: Command): boolean =>
-  !isBatchedWithTables(command) ||
-  fellBack.has(command) ||
-  reruns.get(command.entry.position)?.mustRunAlone === true ||
-  violations.hasRefusedTrial(command.entry) ||
-  violations.mayHaveRefused(command.entry, 'time') ||
-  violations.mayHaveRefused(command.entry, 'id')
 
 const definitionOf = ({ definition }: Command): AnyCommand => definition as AnyCommand
 const handlerOf = (command: Command): ((context: object) => Promise<Decision> | Decision) =>
@@ -93,56 +90,49 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
   const { batch, results, heartbeats } = attempt
   const segment = segmentOf(attempt, commands)
   const { timeoutMs } = segment
-  // A refused write changes what the handler can read, and so what it decides. That must not depend on another command's fallback.
-  const sharesFallback = (command: Command): boolean => layout.unbatchedFallback === null && !needsOwnSavepoint(attempt, command)
-  const steps: Steps<(context: CheckContext) => Promise<Decision>> = {
+  await runInSavepoints(attempt, segment, {
     async run(context) {
       for (const times of layout.insertTimes) times.beginCommand(attempt.violations.mayHaveRefused(context, 'time'))
-      return runDirectly(layout.bindingsOf(definitionOf(first)), hasSql, rerunsOf(attempt, context.position), (tables) =>
-        handler({ ...context, tables }),
-      )
+      const reruns = rerunsOf(attempt, context.position)
+      return runDirectly(batch, layout.bindingsOf(definitionOf(first)), hasSql, reruns, (tables) => handler({ ...context, tables }))
     },
-    async finish(check, command) {
+    finish(check, { entry: { acceptedAt } }) {
       heartbeats.alive(timeoutMs)
-      const decision = await check({ batch, timeoutMs, acceptedAt: command.entry.acceptedAt, isFirst: results.outcomes.size === 0 })
-      if (isRefusedStatement(batch.failure) && sharesFallback(command)) throw batch.failure
-      return decision
+      return check({ batch, timeoutMs, acceptedAt, isFirst: results.outcomes.size === 0 })
     },
-    async afterRefusal(command) {
-      if (!sharesFallback(command) || (await refusalStands(attempt, command, layout))) return false
-      if (attempt.fellBack.has(command)) await runInSavepoints(attempt, segmentOf(attempt, [command]), steps)
-      return true
-    },
+    afterRefusal: hasSql || layout.unbatchedFallback !== null ? undefined : (command) => endsWithoutWrites(attempt, command, layout),
     onAccepted() {
       for (const times of layout.insertTimes) times.recordAccepted()
     },
-  }
-  await runInSavepoints(attempt, segment, steps)
+  })
   // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
   if (batch.failure === null) await layout.verify()
 }
 
 /**
- * Runs a command speculatively, and drops its writes. Resolves with true if the database's refusal stands, because the handler
- * accepts or a read is refused too. Otherwise the command has got its result, or needs a fallback itself.
+ * A refused write ends its handler at the next read, which may keep it from rejecting. But the command may run alone only because
+ * of another command. So it runs speculatively once more. Resolves with true if it then rejects or throws, which is its result.
  */
-async function refusalStands(attempt: AttemptState, command: Command, layout: BoundTables): Promise<boolean> {
+async function endsWithoutWrites(attempt: AttemptState, command: Command, layout: BoundTables): Promise<boolean> {
   const { batch } = attempt
-  let isRefused = false
-  const settleWithoutWrites = (_: Command, run: SpeculativeRun): boolean => {
-    isRefused = settle(attempt, command, run)
-    if (isRefused) discardResult(attempt, command)
-    return false
-  }
+  let hasEnded = false
+  const segment = new TableSegment({
+    ...hostOf(attempt, [command], layout),
+    mustRunAlone: () => undefined,
+    settle(_, run) {
+      if (settle(attempt, command, run)) discardResult(attempt, command)
+      else hasEnded = run.fallback === null
+      return false
+    },
+  })
   await batch.savepoint()
   try {
-    await new TableSegment({ ...hostOf(attempt, [command], layout), settle: settleWithoutWrites }).apply([command])
+    await segment.apply([command])
   } catch (error) {
     if (!isRefusedStatement(batch.failure)) throw error
-    isRefused = true
   }
   await batch.rollbackToSavepoint()
-  return isRefused
+  return hasEnded
 }
 
 /**
@@ -226,11 +216,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
     checkDeferred: async () => batch.endScope?.(false),
     awaitPrepared: layout.awaitPrepared,
     skips: (command) => skipIfHeldBack(attempt, command),
-    mustRunAlone(command, fallback) {
-      attempt.runsAlone.set(command.entry.command, fallback)
-      // The writes or the table declarations of other commands can cause a fallback too.
-      if (commands.length === 1) attempt.fellBack.add(command)
-    },
+    mustRunAlone: ({ entry }, fallback) => void attempt.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(attempt, command, run),
     heartbeat: () => heartbeats.alive(timeoutMs),
     call(run, signal) {

@@ -202,6 +202,9 @@ it.for(['sqlite', 'mariadb', 'postgres'] as const)(
       }
     const steps = [sell(2, 6), sell(1, 10), sell(3, 1), sell(1, 2), sell(1, 7), sell(3, 10), sell(3, 3), sell(4, 8)]
     expect(await shop.batch(...steps)).toEqual([12, 'too-many', 1, 'taken', 'taken', 'too-many', 'taken', 16])
+    const seesOwnRow: Step = async ({ sales }) =>
+      sales.insert({ id: 1, n: 1 }) ?? ((await sales.get(1)).n === 1 ? accept() : reject('other-row'))
+    expect([await shop.alone(seesOwnRow), await shop.batch(sell(5, 6), seesOwnRow)]).toEqual([['taken'], [12, 'taken']])
   },
 )
 

@@ -8,8 +8,9 @@ import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { TableAccess, type ReadCall } from './table-access-base-class.ts'
 import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
+import type { Batch } from '../../home/contract.ts'
 import type { BoundTable } from './bound-table.ts'
-import type { Binding } from './declared-table-registry.ts'
+import { type Binding, idOf } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { ambiguousNameError, type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
 import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
@@ -50,13 +51,14 @@ export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDa
  * Resolves with a function that checks the run, and then returns what the handler has returned, or throws what it threw.
  */
 export async function runDirectly<T>(
+  batch: Batch,
   bindings: readonly Binding[],
   hasSql: boolean,
   reruns: Reruns,
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
   const missingRows = new MissingRows(hasSql || bindings.some(({ table }) => table.schema.readHasEffects === true), reruns.isTrial)
-  const access = new DirectAccess(missingRows, reruns, preparedWaitOf(bindings.map(({ table }) => table)))
+  const access = new DirectAccess(batch, missingRows, reruns, preparedWaitOf(bindings.map(({ table }) => table)))
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
@@ -84,6 +86,12 @@ async function sendAndCount(write: Write | BlindWrite): Promise<void> {
   if ('count' in write) write.count = Number(count) + kept.length
 }
 
+function mayAffect({ shape, id }: Write, { kind, table, where }: ReadCall): boolean {
+  if (shape.sideEffectFallback !== null) return true
+  if (shape.table !== table || kind === 'id') return false
+  return kind === 'find' || id === null || (idOf(table, table.key, where) ?? id) === id
+}
+
 class DirectAccess extends TableAccess {
   readonly end = deferred<{ readonly result: unknown; readonly hasFailed: boolean }>()
   /** The statements that the handler does not await. They never reject, because the batch records their failures. */
@@ -91,13 +99,19 @@ class DirectAccess extends TableAccess {
   /** For each call on a table with two names: the table, if the search path has hidden it. */
   readonly hiddenTables: Promise<BoundTable | null>[] = []
   readonly ids: ReservedIds
+  readonly #batch: Batch
   readonly #reruns: Reruns
   readonly #usedTables = new Set<BoundTable>()
   readonly #awaitPrepared: (() => Promise<unknown>) | null
+  /** `index` is the write's place in `statements`. */
+  readonly #failedWrites: { readonly write: Write; readonly index: number }[] = []
+  /** Resolves once the database has answered all writes so far. */
+  #written: Promise<unknown> | null = null
   #pendingReads = 0
 
-  constructor(missingRows: MissingRows, reruns: Reruns, awaitPrepared: (() => Promise<unknown>) | null) {
+  constructor(batch: Batch, missingRows: MissingRows, reruns: Reruns, awaitPrepared: (() => Promise<unknown>) | null) {
     super(missingRows)
+    this.#batch = batch
     this.#awaitPrepared = awaitPrepared
     this.#reruns = reruns
     this.ids = new ReservedIds(reruns.ids)
@@ -126,7 +140,10 @@ class DirectAccess extends TableAccess {
     this.ids.write(write, () => {
       // An earlier lock on the key may belong to a table of another search path.
       if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)
-      this.statements.push(sendAndCount(write).catch(() => undefined))
+      const index = this.statements.length
+      const sent = sendAndCount(write).catch(() => void this.#failedWrites.push({ write, index }))
+      this.statements.push(sent)
+      this.#written = Promise.all([this.#written, sent])
     })
   }
 
@@ -165,8 +182,12 @@ class DirectAccess extends TableAccess {
       const { writeCount } = this
       const { lockCount } = this.missingRows
       this.#pendingReads += 1
-      read().then(
-        (value) => {
+      const sentCount = this.statements.length
+      Promise.all([read(), this.#written]).then(
+        ([value]) => {
+          // Unlike PostgreSQL, the other engines answer a read after a refused write, whose effect the result then lacks.
+          const lacksWrite = this.#failedWrites.some(({ write, index }) => index < sentCount && mayAffect(write, call))
+          if (lacksWrite && this.#batch.failure !== null) return this.fail(this.#batch.failure)
           this.#pendingReads -= 1
           this.recordResult(call, writeCount, lockCount, value)
           if (call.kind === 'find') this.missingRows.recordFound(call.table, value as Row[], this.writeCount)
