@@ -151,3 +151,26 @@ describe.skipIf(missing !== null).each(['postgres', 'mariadb'] as const)(
     })
   },
 )
+
+it.skipIf(missing !== null)(
+  "answers a handler's read while its write to another database is still waiting",
+  { timeout: 60_000 },
+  async () => {
+    const prices = await openDatabase('sqlite', 'create table price (id int primary key); insert into price values (1)', 'prices')
+    const { handle, runExternal } = await openDatabase('postgres', 'create table line (id int primary key)')
+    const shop = await startSteps({
+      line: table<Row>(handle, 'line'),
+      price: table<Row>(prices.handle, 'price', { readOnly: true }).key('id'),
+    } as never)
+    for (const statement of ['begin', 'insert into line values (1)']) await runExternal(statement)
+    let runs = 0
+    const outcomes = await shop.alone(async ({ line, price }) => {
+      line.insert({ id: 1 })
+      const row = await price.get(1)
+      runs += 1
+      await runExternal('rollback')
+      return accept(row)
+    })
+    expect([outcomes, runs]).toEqual([[{ id: 1 }], 1])
+  },
+)

@@ -87,7 +87,7 @@ async function sendAndCount(write: Write | BlindWrite): Promise<void> {
 }
 
 function mayAffect({ shape, id }: Write, { kind, table, where }: ReadCall): boolean {
-  if (shape.sideEffectFallback !== null) return true
+  if (shape.sideEffectFallback !== null) return shape.table.database === table.database
   if (shape.table !== table || kind === 'id') return false
   return kind === 'find' || id === null || (idOf(table, table.key, where) ?? id) === id
 }
@@ -105,8 +105,8 @@ class DirectAccess extends TableAccess {
   readonly #awaitPrepared: (() => Promise<unknown>) | null
   /** `index` is the write's place in `statements`. */
   readonly #failedWrites: { readonly write: Write; readonly index: number }[] = []
-  /** Resolves once the database has answered all writes so far. */
-  #written: Promise<unknown> | null = null
+  /** By the name of a database: resolves once it has answered all writes so far. A read need not wait for other databases. */
+  readonly #written = new Map<string, Promise<unknown>>()
   #pendingReads = 0
 
   constructor(batch: Batch, missingRows: MissingRows, reruns: Reruns, awaitPrepared: (() => Promise<unknown>) | null) {
@@ -143,7 +143,8 @@ class DirectAccess extends TableAccess {
       const index = this.statements.length
       const sent = sendAndCount(write).catch(() => void this.#failedWrites.push({ write, index }))
       this.statements.push(sent)
-      this.#written = Promise.all([this.#written, sent])
+      const { databaseName } = shape.table
+      this.#written.set(databaseName, Promise.all([this.#written.get(databaseName), sent]))
     })
   }
 
@@ -183,7 +184,7 @@ class DirectAccess extends TableAccess {
       const { lockCount } = this.missingRows
       this.#pendingReads += 1
       const sentCount = this.statements.length
-      Promise.all([read(), this.#written]).then(
+      Promise.all([read(), this.#written.get(call.table.databaseName)]).then(
         ([value]) => {
           // Unlike PostgreSQL, the other engines answer a read after a refused write, whose effect the result then lacks.
           const lacksWrite = this.#failedWrites.some(({ write, index }) => index < sentCount && mayAffect(write, call))
