@@ -43,6 +43,8 @@ export interface OrmOptions<Engine extends OrmEngine = OrmEngine> {
   receiveError(error: Error): void
   /** The options with which `mysql2` reads the result, such as `rowsAsArray`. On SQLite, `readBigInts` makes every integer a bigint. */
   readonly readOptions?: Readonly<Record<string, unknown>> | undefined
+  /** The number of the ORM's transactions that the statement belongs to. */
+  readonly depth: number
   /** Set for a statement that sets, releases or rolls back to a savepoint of the ORM. Only such statements may do that. */
   readonly savepoint?: 'set' | 'release' | 'rollback' | undefined
   /**

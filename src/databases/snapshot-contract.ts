@@ -1,6 +1,6 @@
 /** Defines how an engine gives several reads one snapshot of its committed data. `home/query-snapshots.ts` is the only caller. */
 import type { Row } from './contract.ts'
-import type { MethodCall } from './sql/database-method-calls.ts'
+import type { MethodCall } from './sql/method-call.ts'
 
 export interface SnapshotSource {
   /** The maximum number of snapshots that may be open at once. Each holds a connection. */

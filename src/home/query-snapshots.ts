@@ -7,7 +7,8 @@
  */
 import type { ReadDatabase, Row } from '../databases/contract.ts'
 import type { ReadScope, Snapshot, SnapshotSource } from '../databases/snapshot-contract.ts'
-import { type MethodCall, readerOf } from '../databases/sql/database-method-calls.ts'
+import { readerOf } from '../databases/sql/database-method-calls.ts'
+import type { MethodCall } from '../databases/sql/method-call.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import type { Readers } from './contract.ts'

@@ -6,7 +6,7 @@ import { kyselyFor } from '../entries/kysely.ts'
 import { mysql } from '../entries/mysql.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { createTestApp } from '../entries/testing.ts'
-import { accept, command, defineApp } from '../index.ts'
+import { accept, command, type Database, defineApp } from '../index.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { blogSql } from './test-support/blog-tables.ts'
 import { ormEngines, type Shop, startShop, type Untyped } from './test-support/shop.ts'
@@ -106,7 +106,12 @@ for (const { engine, title, isMissing } of ormEngines) {
       expect([steps.join(''), await names()]).toEqual(['aabbcc', ['a', 'c']])
     })
 
-    it('fails the command if a rollback would undo a write from outside of the transaction', async () => {
+    it.each<[string, (database: Database) => Promise<unknown>]>([
+      ["the outer client's write", (database) => add(orm(database), 'outside')],
+      ['a write with `sql`', (database) => database.sql`insert into author (name) values ('outside')`],
+      ['a write of a database method', (database) => database.insertMany('author', [{ name: 'outside' }])],
+      ['a lock', (database) => database.selectIn('author', 'name', ['outside'])],
+    ])('fails the command if a rollback would undo %s from outside of the transaction', async (_, outside) => {
       const { code, message } = await shop.submit(async (database) => {
         const [begun, written] = [deferred<void>(), deferred<unknown>()]
         const failing = orm(database)
@@ -117,10 +122,22 @@ for (const { engine, title, isMissing } of ormEngines) {
             throw new Error('broken')
           })
         await begun.promise
-        written.resolve(await add(orm(database), 'outside'))
+        written.resolve(await outside(database))
         await failing.catch(() => null)
       })
       expect([code, message, await names()]).toEqual(['statement-refused', expect.stringContaining('wrote outside of it'), []])
+    })
+
+    it('rolls back despite a plain read from outside, and despite outside writes to an earlier transaction', async () => {
+      await shop.inCommand(async (database) => {
+        const attempt = (body: (trx: Kysely<Untyped>) => Promise<unknown>) => orm(database).transaction().execute(body)
+        await attempt(() => database.insertMany('author', [{ name: 'a' }]))
+        await attempt(async (trx) => {
+          await Promise.all([add(trx, 'b'), database.sql`select name from author`])
+          throw new Error('broken')
+        }).catch(() => null)
+      })
+      expect(await names()).toEqual(['a'])
     })
 
     it('refuses an isolation level, and a client for another engine', async () => {

@@ -2,17 +2,14 @@
  * The connection of an ORM client to the database object of a handler or a query, and the ORM's transactions on it.
  *
  * The batch already is a transaction, so a transaction of the ORM is a savepoint. Savepoints only nest, and they share
- * the connection's settings. So transactions that the same session begins run one after the other.
- *
- * A rollback to a savepoint undoes every later write on the connection. If a write from outside was interleaved with a
- * transaction, that transaction therefore fails the whole command instead of rolling back.
+ * the connection's settings. So transactions that the same session begins run one after the other. For calls
+ * from outside an open transaction, see `databases/sql/orm-savepoints.ts`.
  */
 import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { ormFailures } from '../databases/failure-contract.ts'
 import type { OrmEngine, OrmOptions, OrmQuery, OrmResults } from '../databases/orm-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isError } from '../std/errors/thrown-values.ts'
-import { isPlainRead } from '../std/text/sql-text.ts'
 import { type Level, topLevelOf } from './transaction-levels.ts'
 
 export class OrmSession {
@@ -34,7 +31,6 @@ export class OrmSession {
   ): Promise<OrmResults[Engine]> {
     const level = this.#level
     if (!level.isOpen) throw endedError()
-    if (level.inner !== null && !isPlainRead([sql])) level.markInnerInterleaved()
     let result: OrmResults[OrmEngine] | undefined
     let driverError: Error | undefined
     let failure: unknown
@@ -69,7 +65,7 @@ export class OrmSession {
     if (!level.isOpen) throw endedError()
     const inner = level.openInner()
     try {
-      await this.#run(`savepoint orm_${inner.depth}`, [], { savepoint: 'set' })
+      await this.#run(`savepoint orm_${inner.depth}`, [], { savepoint: 'set', depth: inner.depth })
     } catch (error) {
       inner.close()
       throw error
@@ -93,9 +89,7 @@ export class OrmSession {
   async rollBack(): Promise<void> {
     const level = this.#level
     if (!level.isOpen) return
-    const undone = level.isInterleaved
-      ? this.fail(interleavedError())
-      : this.#run(`rollback to savepoint orm_${level.depth}`, [], { savepoint: 'rollback' })
+    const undone = this.#run(`rollback to savepoint orm_${level.depth}`, [], { savepoint: 'rollback' })
     await Promise.allSettled([undone, this.commit()])
   }
 
@@ -105,7 +99,11 @@ export class OrmSession {
   }
 
   async #run(sql: string, params: readonly unknown[], options: Partial<OrmOptions>): Promise<void> {
-    const query: OrmQuery = { sql, params, orm: { engine: this.engine, receive: ignore, receiveError: ignore, ...options } }
+    const query: OrmQuery = {
+      sql,
+      params,
+      orm: { engine: this.engine, depth: this.#level.depth, receive: ignore, receiveError: ignore, ...options },
+    }
     await this.#database.run(query)
   }
 
@@ -123,12 +121,6 @@ const endedError = (): HeadraceError =>
   new HeadraceError(
     'transaction-closed',
     "This client belongs to a transaction() of the ORM that has ended. Await the client's calls inside the callback.",
-  )
-
-const interleavedError = (): HeadraceError =>
-  new HeadraceError(
-    'statement-refused',
-    'A transaction() of the ORM cannot be rolled back, because the handler wrote outside of it while it was open. Inside the callback, use only the client that the callback receives, and await one transaction before the next write.',
   )
 
 /** Throws 'statement-refused' if an ORM's transaction has a setting, such as an isolation level, that a savepoint cannot have. */

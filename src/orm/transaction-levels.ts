@@ -9,8 +9,6 @@ export class Level {
   readonly depth: number
   inner: Level | null = null
   isOpen = true
-  /** True if an outer level has written since this transaction began. */
-  isInterleaved = false
   readonly #outer: Level | null
   readonly #end = deferred<void>()
 
@@ -26,10 +24,6 @@ export class Level {
   openInner(): Level {
     this.inner = new Level(this)
     return this.inner
-  }
-
-  markInnerInterleaved(): void {
-    for (let level = this.inner; level !== null; level = level.inner) level.isInterleaved = true
   }
 
   /** Ends this transaction and the transactions inside it, as the release of its savepoint does. */

@@ -2,7 +2,7 @@
 import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
 import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/database-method-options.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { InternalInsertOptions, InternalUpsertOptions } from '../sql/database-method-calls.ts'
+import type { InternalInsertOptions, InternalUpsertOptions } from '../sql/method-call.ts'
 import { templateOf } from '../sql/compiled-queries.ts'
 import { keyText } from '../sql/row-key-string.ts'
 import { expandLists } from '../sql/list-parameters.ts'

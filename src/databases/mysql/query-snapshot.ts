@@ -6,7 +6,7 @@ import type { Connection } from '../../connections/mysql/connection.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 import type { Snapshot } from '../snapshot-contract.ts'
-import type { MethodCall } from '../sql/database-method-calls.ts'
+import type { MethodCall } from '../sql/method-call.ts'
 import type { DatabaseMethods } from './methods/database-methods.ts'
 
 /** The errors that leave the transaction as it is. After any other error, the server may have rolled it back. */

@@ -9,7 +9,7 @@ import { deadlineGraceMs, type PostgresConnection } from '../../connections/post
 import { noResult, type PipelineStatement, type Result } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../contract.ts'
 import type { Snapshot } from '../snapshot-contract.ts'
-import type { MethodCall } from '../sql/database-method-calls.ts'
+import type { MethodCall } from '../sql/method-call.ts'
 import type { TableMetadataCache } from './catalog/table-metadata.ts'
 import type { Connections } from './connections.ts'
 import type { Statement } from './methods/statement.ts'

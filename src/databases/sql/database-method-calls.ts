@@ -4,7 +4,8 @@
  */
 import { templateOf } from './compiled-queries.ts'
 import { keyText } from './row-key-string.ts'
-import type { Template } from './list-parameters.ts'
+import type { InternalInsertOptions, InternalUpsertOptions, MethodCall, SqlCall, TableCall } from './method-call.ts'
+import { OrmSavepoints } from './orm-savepoints.ts'
 import { inInputOrder } from './returning.ts'
 import {
   checkAddedColumns,
@@ -17,59 +18,14 @@ import {
   checkTemplate,
   checkUpsertOptions,
 } from './database-method-options.ts'
-import type { OrmOptions, OrmQuery } from '../orm-contract.ts'
-import type { TableSchema } from '../table-contract.ts'
-import type {
-  CompiledQuery,
-  Database,
-  InsertOptions,
-  ReadDatabase,
-  ReturningOptions,
-  Row,
-  InternalSelectOptions,
-  SqlParameter,
-  SqlValue,
-  UpsertOptions,
-} from '../contract.ts'
-
-/**
- * One call of a database method. `Rows` is the engine's representation of rows. For example, SQLite uses packed rows
- * (`databases/sqlite/methods/flattened-row-values.ts`).
- */
-export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
-
-export interface SqlCall extends Template<SqlParameter> {
-  readonly method: 'sql'
-  /** Set if the statement comes from an ORM client. */
-  readonly orm?: OrmOptions
-  /** True if a query builder wrote the statement, so that the app cannot choose how a list is placed. */
-  readonly isCompiled?: boolean
-}
-
-/**
- * The options that an engine receives for an insert. If `returning` is set, the engine must return rows in the format
- * that `returning.ts` describes. `tables` passes the `schema`, so that new rows skip reserved ids (`id-reservation.ts`).
- */
-export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & { readonly schema?: TableSchema }
-/** For `locksRows`, see `TableSchema.upsertMayLock`. */
-export type InternalUpsertOptions = UpsertOptions &
-  Partial<ReturningOptions> & { readonly locksRows?: boolean; readonly schema?: TableSchema }
+import type { OrmQuery } from '../orm-contract.ts'
+import type { CompiledQuery, Database, ReadDatabase, Row, SqlValue } from '../contract.ts'
 
 /**
  * The lists of rows or keys that come from the write buffer of table commands. Their calls have `isBuffered`: nobody
  * reads the number of changed rows, and a delete must keep the order of its keys.
  */
 export const bufferedRows = new WeakSet<readonly unknown[]>()
-
-export type TableCall<Rows = readonly Row[]> = { readonly table: string; readonly isBuffered?: boolean } & (
-  | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }
-  | { readonly method: 'selectKeys'; readonly rows: Rows; readonly options: InternalSelectOptions }
-  | { readonly method: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
-  | { readonly method: 'deleteKeys'; readonly rows: Rows }
-  | { readonly method: 'insertMany'; readonly rows: Rows; readonly options: InternalInsertOptions }
-  | { readonly method: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
-  | { readonly method: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: InternalUpsertOptions }
-)
 
 /** Runs one database call. Resolves with the rows for a read, and with the number of changed rows for a write. */
 type RunCall = (call: MethodCall) => Promise<readonly Row[] | number>
@@ -81,8 +37,10 @@ export function readerOf(run: RunCall): ReadDatabase {
   return readMethodsOf((call) => (hasNoEffect(call) ? Promise.resolve([]) : run(call)), false)
 }
 
-/** Creates the read-write database API of a transaction, which passes each call to `run`. */
-export function databaseOf(run: RunCall): Database {
+/** Creates the read-write database API of a transaction, which passes each call to `send`. */
+export function databaseOf(send: RunCall): Database {
+  const savepoints = new OrmSavepoints()
+  const run: RunCall = (call) => send(savepoints.check(call))
   const write = (rows: readonly unknown[], call: TableCall): Promise<number> =>
     rows.length === 0
       ? Promise.resolve(0)

@@ -11,7 +11,7 @@
  */
 import type { Row, SqlValue } from '../contract.ts'
 import type { TableCatalog, TableSchema } from '../table-contract.ts'
-import type { MethodCall, TableCall } from './database-method-calls.ts'
+import type { MethodCall, TableCall } from './method-call.ts'
 
 export interface IdColumn {
   readonly table: TableSchema
@@ -27,7 +27,9 @@ const request = Symbol('id request')
 const text = 'select the next ids'
 
 export const nextIds: TableCatalog['nextIds'] = async (database, table, column, count, onTaken) => {
-  const [row] = await database.sql(Object.assign([text], { raw: [text], [request]: { table, column, count, onTaken } }))
+  const [row] = await database.sql(
+    Object.assign([text], { raw: [text], isIdReservation: true, [request]: { table, column, count, onTaken } }),
+  )
   const first = BigInt(row?.['mark'] as bigint) - BigInt(count - 1)
   return Array.from({ length: count }, (_, index) => first + BigInt(index))
 }
@@ -35,6 +37,9 @@ export const nextIds: TableCatalog['nextIds'] = async (database, table, column, 
 /** Returns the request if the call comes from `nextIds`. The engine responds with `markRow`. */
 export const idRequestOf = (call: MethodCall<unknown>): IdRequest | undefined =>
   call.method === 'sql' ? (call.parts as { readonly [request]?: IdRequest })[request] : undefined
+
+/** Returns true for a statement that reserves ids on any engine. A rollback to a savepoint does not undo it. */
+export const isIdReservation = (parts: readonly string[]): boolean => 'isIdReservation' in parts
 
 export const markRow = (mark: bigint): Row => ({ mark })
 

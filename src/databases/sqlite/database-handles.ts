@@ -3,7 +3,8 @@
  * and result rows are converted back to plain objects.
  */
 import type { Database, ReadDatabase, Row } from '../contract.ts'
-import { databaseOf, readerOf, type MethodCall as UnpackedCall } from '../sql/database-method-calls.ts'
+import { databaseOf, readerOf } from '../sql/database-method-calls.ts'
+import type { MethodCall as UnpackedCall } from '../sql/method-call.ts'
 import { type PackedRows, packRows, unpackRows } from './methods/flattened-row-values.ts'
 import type { PackedCall } from './methods/database-methods.ts'
 

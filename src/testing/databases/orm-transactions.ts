@@ -1,5 +1,5 @@
 /** The database of a test app commits each call separately, so it has no transaction in which an ORM could set a savepoint. */
-import type { MethodCall } from '../../databases/sql/database-method-calls.ts'
+import type { MethodCall } from '../../databases/sql/method-call.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 /** Throws 'statement-refused' if the call belongs to an ORM's `transaction()`. */

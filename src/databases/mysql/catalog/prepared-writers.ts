@@ -2,7 +2,7 @@
 import { pause } from '../../../std/async/backoff.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { ReadDatabase, Row } from '../../contract.ts'
-import type { MethodCall } from '../../sql/database-method-calls.ts'
+import type { MethodCall } from '../../sql/method-call.ts'
 import { isCatalogQuery, runQuery } from '../../sql/table-schema.ts'
 
 export const listPreparedSql = 'xa recover'

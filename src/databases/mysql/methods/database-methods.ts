@@ -4,7 +4,7 @@
  */
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall, TableCall } from '../../sql/database-method-calls.ts'
+import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall, TableCall } from '../../sql/method-call.ts'
 import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { positionsOf } from '../../sql/returning.ts'
 import { isCatalogQuery } from '../../sql/table-schema.ts'

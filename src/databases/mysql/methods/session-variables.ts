@@ -14,7 +14,7 @@
 import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { TableCall } from '../../sql/database-method-calls.ts'
+import type { TableCall } from '../../sql/method-call.ts'
 import { type Programs, readPrograms } from '../catalog/program-summary.ts'
 import { SequenceReaders } from '../catalog/sequence-readers.ts'
 import { programsVersionQuery } from '../catalog/stored-programs.ts'

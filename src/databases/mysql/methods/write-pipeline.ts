@@ -5,7 +5,7 @@
 import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
-import type { TableCall } from '../../sql/database-method-calls.ts'
+import type { TableCall } from '../../sql/method-call.ts'
 import type { DatabaseMethods } from './database-methods.ts'
 import { clearLastResultsSql } from './last-results.ts'
 import { type Effects, variablesOf } from './session-variables.ts'

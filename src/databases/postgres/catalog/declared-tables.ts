@@ -323,7 +323,7 @@ export const tableCatalog: TableCatalog = {
       from (select (${sequence})::text::regclass as oid offset 0) as sequence, generate_series(1, `,
       '::int)',
     ]
-    const rows = await database.sql(Object.assign(parts, { raw: parts }), count)
+    const rows = await database.sql(Object.assign(parts, { raw: parts, isIdReservation: true }), count)
     const invalid = (message: string): HeadraceError => new HeadraceError('table-invalid', message, { details: { table: name } })
     const [{ id, cycling } = {}] = rows
     if (id === null)

@@ -10,7 +10,7 @@ import {
   RisingTime,
   timeDefaultOf,
 } from '../../sql/time-defaults.ts'
-import type { TableCall } from '../../sql/database-method-calls.ts'
+import type { TableCall } from '../../sql/method-call.ts'
 import type { TimeDefault } from '../../table-contract.ts'
 import { literal } from '../methods/values.ts'
 import { isOwnTrigger } from './own-triggers.ts'

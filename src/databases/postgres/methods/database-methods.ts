@@ -22,7 +22,7 @@
  */
 import type { Row, SqlValue, InternalSelectOptions } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
-import type { InternalInsertOptions, SqlCall, TableCall } from '../../sql/database-method-calls.ts'
+import type { InternalInsertOptions, SqlCall, TableCall } from '../../sql/method-call.ts'
 import { microsecondsOf } from '../../../std/precise-dates.ts'
 import { nonKeyColumns, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { type ColumnType, definitionChecksum, primaryKeyChecksum, type TableMetadata, type TableTypes } from '../catalog/table-metadata.ts'

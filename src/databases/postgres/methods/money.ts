@@ -3,7 +3,7 @@
  * decimal comma, a point separates thousands, so the server would read 12.5 as 125. Strings are sent unchanged.
  */
 import type { Row, SqlValue } from '../../contract.ts'
-import type { TableCall } from '../../sql/database-method-calls.ts'
+import type { TableCall } from '../../sql/method-call.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
 
 /** Returns the call with the server's decimal separator in each number that is meant for a `money` column. */

@@ -7,7 +7,7 @@
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
-import type { MethodCall } from '../../sql/database-method-calls.ts'
+import type { MethodCall } from '../../sql/method-call.ts'
 import type { NameResolution } from './name-resolution.ts'
 import type { SettingFunctions } from './setting-functions.ts'
 import { calledFunctions, isSettingStatement, mayChangeSettings } from './setting-statements.ts'

@@ -1,0 +1,38 @@
+/** A call of a database method, as data. `database-method-calls.ts` creates these objects. */
+import type { InsertOptions, InternalSelectOptions, ReturningOptions, Row, SqlParameter, SqlValue, UpsertOptions } from '../contract.ts'
+import type { OrmOptions } from '../orm-contract.ts'
+import type { TableSchema } from '../table-contract.ts'
+import type { Template } from './list-parameters.ts'
+
+/**
+ * One call of a database method. `Rows` is the engine's representation of rows. For example, SQLite uses packed rows
+ * (`databases/sqlite/methods/flattened-row-values.ts`).
+ */
+export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
+
+export interface SqlCall extends Template<SqlParameter> {
+  readonly method: 'sql'
+  /** Set if the statement comes from an ORM client. */
+  readonly orm?: OrmOptions
+  /** True if a query builder wrote the statement, so that the app cannot choose how a list is placed. */
+  readonly isCompiled?: boolean
+}
+
+/**
+ * The options that an engine receives for an insert. If `returning` is set, the engine must return rows in the format
+ * that `returning.ts` describes. `tables` passes the `schema`, so that new rows skip reserved ids (`id-reservation.ts`).
+ */
+export type InternalInsertOptions = InsertOptions & Partial<ReturningOptions> & { readonly schema?: TableSchema }
+/** For `locksRows`, see `TableSchema.upsertMayLock`. */
+export type InternalUpsertOptions = UpsertOptions &
+  Partial<ReturningOptions> & { readonly locksRows?: boolean; readonly schema?: TableSchema }
+
+export type TableCall<Rows = readonly Row[]> = { readonly table: string; readonly isBuffered?: boolean } & (
+  | { readonly method: 'selectIn'; readonly column: string; readonly values: readonly SqlValue[]; readonly options: InternalSelectOptions }
+  | { readonly method: 'selectKeys'; readonly rows: Rows; readonly options: InternalSelectOptions }
+  | { readonly method: 'deleteIn'; readonly column: string; readonly values: readonly SqlValue[] }
+  | { readonly method: 'deleteKeys'; readonly rows: Rows }
+  | { readonly method: 'insertMany'; readonly rows: Rows; readonly options: InternalInsertOptions }
+  | { readonly method: 'updateMany' | 'addMany'; readonly key: readonly string[]; readonly rows: Rows }
+  | { readonly method: 'upsertMany'; readonly key: readonly string[]; readonly rows: Rows; readonly options: InternalUpsertOptions }
+)
