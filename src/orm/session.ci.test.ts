@@ -2,6 +2,8 @@
 import type { Kysely } from 'kysely'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
+import { startForTest, temporaryFolder } from '../../test/support/apps.ts'
+import { openDatabase } from '../../test/support/tables.ts'
 import { kyselyFor } from '../entries/kysely.ts'
 import { mysql } from '../entries/mysql.ts'
 import { sqlite } from '../entries/sqlite.ts'
@@ -125,7 +127,30 @@ for (const { engine, title, isMissing } of ormEngines) {
         written.resolve(await outside(database))
         await failing.catch(() => null)
       })
-      expect([code, message, await names()]).toEqual(['statement-refused', expect.stringContaining('wrote outside of it'), []])
+      expect([code, message, await names()]).toEqual([
+        'statement-refused',
+        expect.stringContaining('from outside of it may have written'),
+        [],
+      ])
+    })
+
+    it('runs the transactions on two names of one database one after the other', async () => {
+      const { handle, runExternal } = await openDatabase(engine === 'mysql' ? 'mariadb' : engine, 'create table author (name varchar(9))')
+      const both = command('both', {
+        input: z.null(),
+        key: () => 'both',
+        databases: { first: handle, second: handle },
+        async run({ databases }) {
+          const attempt = (database: Database, name: string) =>
+            kyselyFor<Untyped>(handle)(database)
+              .transaction()
+              .execute((trx) => add(trx, name).then(() => name === 'a' && Promise.reject(new Error('broken'))))
+          await Promise.allSettled([attempt(databases.first, 'a'), attempt(databases.second, 'b')])
+          return accept()
+        },
+      })
+      const app = await startForTest(defineApp({ name: 'names', dataDir: temporaryFolder(), commands: [both], handlerTimeoutMs: 10_000 }))
+      expect([(await app.submit(both, null)).status, await runExternal('select name from author')]).toEqual(['committed', [{ name: 'b' }]])
     })
 
     it('rolls back despite a plain read from outside, and despite outside writes to an earlier transaction', async () => {

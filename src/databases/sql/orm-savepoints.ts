@@ -1,6 +1,6 @@
 /**
  * A rollback to a savepoint undoes every later write on the connection, and may release the later locks. An ORM's transaction is
- * *interleaved* if a call from outside it has written or locked rows while it was open. Its rollback then fails the command instead.
+ * *interleaved* if a call from outside it may have written or locked rows while it was open. Its rollback then fails the command.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
@@ -40,5 +40,5 @@ function isUndoneByRollback(call: MethodCall): boolean {
 const interleavedError = (): HeadraceError =>
   new HeadraceError(
     'statement-refused',
-    'A transaction() of the ORM cannot be rolled back, because the handler wrote outside of it, or locked a row, while it was open. Inside the callback, use only the client that the callback receives, and await the transaction before the next call.',
+    'A transaction() of the ORM cannot be rolled back, because a call from outside of it may have written or locked rows while it was open. Inside the callback, use only the client that the callback receives, and await the transaction before the next call.',
   )

@@ -130,7 +130,10 @@ export function segmentOf(attempt: AttemptState, candidates: readonly Command[])
   const commands = candidates.filter((command) => !skipIfHeldBack(attempt, command))
   const options = commands[0]?.definition?.options
   const databases: Record<string, Database> = {}
-  for (const [name, handle] of Object.entries(options?.databases ?? {})) databases[name] = attempt.batch.database(handle.name)
+  // The names of one database share an object, by which ORM clients know each other's transactions.
+  const shared = new Map<string, Database>()
+  for (const [name, handle] of Object.entries(options?.databases ?? {}))
+    databases[name] = entryOf(shared, handle.name, () => attempt.batch.database(handle.name))
   return {
     commands,
     submitted: commands.map((command) => submittedOf(command, inputForHandler(attempt.inputs, command))),
