@@ -8,13 +8,13 @@
  * Invariants:
  * - A failed statement is a vote to abort the transaction, even if its promise was not awaited. Only a rollback to an
  *   earlier savepoint cancels that vote.
- * - A rollback to a savepoint emits a warning if it undoes a statement that appears to come from outside the savepoint.
+ * - A rollback to a savepoint is a vote to abort if other code has sent a statement since the savepoint was opened. That
+ *   statement would lose its write or its lock, or it may have read a change that is now undone.
  * - No database call is still running after the transaction has ended.
  */
 import type { Database } from '../../databases/contract.ts'
 import { failedBegins } from '../../databases/failure-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { escapeForDisplay } from '../../std/text/escape.ts'
 import type { Branch, BranchStart } from '../../databases/participant-contract.ts'
 import type { Deployment } from './deployment-databases.ts'
 
@@ -157,8 +157,8 @@ export class Branches {
     const before = this.#voteBeforeSavepoint
     if (before === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
     const outsideStatementIn = this.#savepointScope?.outsideStatementIn ?? null
-    if (outsideStatementIn !== null) warnOfOutsideStatement(outsideStatementIn)
-    this.#vote = before
+    this.#vote = before ?? (outsideStatementIn === null ? null : outsideStatementVote(outsideStatementIn))
+    this.#voteBeforeSavepoint = this.#vote
     await this.#onAllBranches((branch) => branch.rollbackToSavepoint())
   }
 
@@ -252,12 +252,8 @@ export class Branches {
   }
 }
 
-/**
- * Warns that a rollback to a savepoint has undone a statement that was sent from outside the savepoint's async context.
- * This does not abort the transaction, because the statement may belong to the savepoint after all: one of the
- * savepoint's callbacks may have lost its async context.
- */
-function warnOfOutsideStatement(database: string): void {
+/** A callback of the savepoint that has lost its async context cannot be told from other code, so the message names both remedies. */
+function outsideStatementVote(database: string): AbortVote {
   const message = `A savepoint has rolled back a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements. Bind the savepoint's own callbacks with AsyncResource.bind().`
-  process.emitWarning(escapeForDisplay(message), { code: 'transaction-nested' })
+  return { participant: database, error: new HeadraceError('transaction-nested', message, { details: { database } }) }
 }

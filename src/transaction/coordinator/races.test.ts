@@ -3,8 +3,9 @@
  * concurrent `close()`.
  */
 import { AsyncResource } from 'node:async_hooks'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { VirtualClock } from '../../../test/support/virtual-clock.ts'
+import type { Database } from '../../databases/contract.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -226,7 +227,13 @@ describe('recovery', () => {
 })
 
 describe('a statement that runs concurrently with a savepoint', () => {
-  async function runConcurrentStatement(world: World, end: () => void): Promise<unknown> {
+  const write = (wallet: Database) => wallet.insertMany('item', [{ id: 2 }])
+
+  async function runConcurrentStatement(
+    world: World,
+    end: () => void,
+    send: (wallet: Database) => Promise<unknown> = write,
+  ): Promise<unknown> {
     const coordinator = await world.open()
     return resultOrError(
       coordinator.transaction({}, async (tx) => {
@@ -236,20 +243,16 @@ describe('a statement that runs concurrently with a savepoint', () => {
           end()
         })
         await world.clock.pause(10)
-        await tx.database('wallet').insertMany('item', [{ id: 2 }])
+        await send(tx.database('wallet'))
         await resultOrError(saved)
+        await resultOrError(tx.savepoint(async () => refuse()))
+        await tx.savepoint(() => tx.database('orders').insertMany('item', [{ id: 3 }]))
       }),
     )
   }
 
   const refuse = (): never => {
     throw new Error('no')
-  }
-
-  function warnings(): unknown[][] {
-    const warn = vi.spyOn(process, 'emitWarning').mockReturnValue()
-    onTestFinished(() => warn.mockRestore())
-    return warn.mock.calls
   }
 
   /**
@@ -268,26 +271,33 @@ describe('a statement that runs concurrently with a savepoint', () => {
     return world.orders.store.rows('item')
   }
 
-  it('causes a warning when the savepoint is rolled back', async () => {
-    const [world, warned] = [new World(), warnings()]
-    await world.clock.run(runConcurrentStatement(world, refuse))
-    expect(warned).toEqual([[expect.stringContaining("'wallet'"), { code: 'transaction-nested' }]])
+  it('aborts the transaction if the rollback undoes its write', async () => {
+    const world = new World()
+    expect(await world.clock.run(runConcurrentStatement(world, refuse))).toMatchObject({
+      code: 'transaction-nested',
+      message: expect.stringContaining("'wallet'"),
+    })
+    expect([world.orders.store.rows('item'), world.wallet.store.rows('item')]).toEqual([[], []])
   })
 
-  it('is not reported if it is the lazy query that the savepoint callback returns', async () => {
-    const warned = warnings()
+  it('aborts the transaction if it may have read a change that the rollback undoes', async () => {
+    const world = new World()
+    const read = (wallet: Database) => wallet.selectIn('item', 'id', [2], { lock: false })
+    expect(await world.clock.run(runConcurrentStatement(world, refuse, read))).toEqual(code('transaction-nested'))
+  })
+
+  it('belongs to the savepoint if it is the lazy query that the savepoint callback returns', async () => {
     const lazy = (insert: () => Promise<unknown>) =>
       new Proxy(Promise.resolve(), {
         get: (_, name) => (name === 'then' ? (yes: () => void, no: () => void) => insert().then(yes, no) : undefined),
       })
     expect(await undone((insert) => () => lazy(insert))).toEqual([{ id: 2 }])
-    expect(warned).toEqual([])
   })
 
-  it('does not fail the transaction, because it may belong to a savepoint callback that lost its async context', async () => {
-    warnings()
+  it('belongs to the savepoint only if a callback that lost its async context is bound', async () => {
     const outside = new AsyncResource('outside')
-    expect(await undone((insert) => () => outside.runInAsyncScope(insert))).toEqual([{ id: 2 }])
+    await expect(undone((insert) => () => outside.runInAsyncScope(insert))).rejects.toEqual(code('transaction-nested'))
+    expect(await undone((insert) => () => outside.runInAsyncScope(AsyncResource.bind(insert)))).toEqual([{ id: 2 }])
   })
 
   it('commits when the savepoint succeeds', async () => {
