@@ -370,8 +370,8 @@ export const errorTable = Object.freeze({
   'transaction-nested': entry(
     500,
     false,
-    'A transaction or savepoint was started inside another',
-    'Use the transaction that is already open. Savepoints cannot be nested.',
+    'A transaction was started inside another, or other work overlapped a savepoint',
+    'Use the transaction that is already open. Await a savepoint before other savepoints and statements.',
   ),
   'decision-log-full': entry(
     503,

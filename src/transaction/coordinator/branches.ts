@@ -144,11 +144,12 @@ export class Branches {
    * `isOwn`, all code counts as inside.
    */
   async savepoint(isOwn?: () => boolean): Promise<void> {
+    // A statement that is sent during the wait may reach its database after the savepoint, so the detection starts now.
+    this.#savepointScope ??= isOwn === undefined ? null : { isOwn, outsideStatementIn: null }
     await this.#waitUntilIdle()
     if (this.#voteBeforeSavepoint !== undefined)
       throw new HeadraceError('transaction-nested', 'A savepoint is already open. Savepoints cannot be nested.')
     this.#voteBeforeSavepoint = this.#vote
-    this.#savepointScope = isOwn === undefined ? null : { isOwn, outsideStatementIn: null }
     await this.#onAllBranches((branch) => branch.savepoint())
   }
 
@@ -156,10 +157,13 @@ export class Branches {
     await this.#waitUntilIdle()
     const before = this.#voteBeforeSavepoint
     if (before === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
-    const outsideStatementIn = this.#savepointScope?.outsideStatementIn ?? null
-    this.#vote = before ?? (outsideStatementIn === null ? null : outsideStatementVote(outsideStatementIn))
-    this.#voteBeforeSavepoint = this.#vote
+    this.#vote = before
     await this.#onAllBranches((branch) => branch.rollbackToSavepoint())
+    // A statement that is sent during the rollback can still overtake it, so this check comes last.
+    const outsideStatementIn = this.#savepointScope?.outsideStatementIn ?? null
+    if (outsideStatementIn === null) return
+    this.#vote ??= outsideStatementVote(outsideStatementIn)
+    this.#voteBeforeSavepoint = this.#vote
   }
 
   /** Waits for the statements in flight. Throws the error of the first statement that has failed since the current savepoint was opened. */
@@ -215,12 +219,12 @@ export class Branches {
 
   async #callAndRecordFailure<T>(name: string, action: (branch: Branch) => Promise<T>): Promise<T> {
     if (!this.#isOpen) throw this.#closedError()
+    if (this.#savepointScope?.isOwn() === false) this.#savepointScope.outsideStatementIn = name
     try {
       const branch = await this.begin(name)
       // A call that was accepted before `close` is still part of the transaction. Skip the call only if the transaction is being
       // rolled back anyway.
       if (this.#isAborting) throw this.#closedError()
-      if (this.#savepointScope?.isOwn() === false) this.#savepointScope.outsideStatementIn = name
       return await action(branch)
     } catch (error) {
       this.#vote ??= { participant: name, error }
@@ -254,6 +258,6 @@ export class Branches {
 
 /** A callback of the savepoint that has lost its async context cannot be told from other code, so the message names both remedies. */
 function outsideStatementVote(database: string): AbortVote {
-  const message = `A savepoint has rolled back a statement on '${database}' that was sent from outside its async context. Await savepoint() before other statements. Bind the savepoint's own callbacks with AsyncResource.bind().`
+  const message = `A savepoint was rolled back after code outside its async context had used '${database}'. Await savepoint() before other statements. Bind the savepoint's own callbacks with AsyncResource.bind().`
   return { participant: database, error: new HeadraceError('transaction-nested', message, { details: { database } }) }
 }

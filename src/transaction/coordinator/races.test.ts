@@ -286,6 +286,30 @@ describe('a statement that runs concurrently with a savepoint', () => {
     expect(await world.clock.run(runConcurrentStatement(world, refuse, read))).toEqual(code('transaction-nested'))
   })
 
+  it('aborts the transaction if it overtakes the rollback', async () => {
+    const world = new World()
+    const begin = world.orders.begin.bind(world.orders)
+    world.orders.begin = async (start) => {
+      const branch = await begin(start)
+      const rollBack = branch.rollbackToSavepoint.bind(branch)
+      return Object.assign(branch, { rollbackToSavepoint: () => world.clock.pause(20).then(rollBack) })
+    }
+    const scenario = async () =>
+      (await world.open()).transaction({}, async (tx) => {
+        const insert = (id: number) => tx.database('orders').insertMany('item', [{ id }])
+        await Promise.allSettled([tx.savepoint(() => insert(1).then(refuse)), world.clock.pause(10).then(() => insert(2))])
+      })
+    expect(await world.clock.run(resultOrError(scenario()))).toEqual(code('transaction-nested'))
+  })
+
+  it('aborts the transaction if its branch fails to begin', async () => {
+    const world = new World()
+    world.wallet.begin = () => Promise.reject(new HeadraceError('engine-unavailable'))
+    const send = (wallet: Database) => resultOrError(write(wallet))
+    expect(await world.clock.run(runConcurrentStatement(world, refuse, send))).toEqual(code('transaction-nested'))
+    expect(world.orders.store.rows('item')).toEqual([])
+  })
+
   it('belongs to the savepoint if it is the lazy query that the savepoint callback returns', async () => {
     const lazy = (insert: () => Promise<unknown>) =>
       new Proxy(Promise.resolve(), {
