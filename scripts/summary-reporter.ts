@@ -73,5 +73,7 @@ function whySkipped(test: TestCase): string {
   const names = lineage(test)
   if (names.some((name) => name.includes('not applicable: '))) return 'not applicable to their engine (--reporter=verbose lists them)'
   const [reason] = names.flatMap((name) => /skipped: (.+?)\)?$/.exec(name)?.[1] ?? [])
-  return reason ?? `${test.module.relativeModuleId}: ${names.join(' > ')} (no reason given)`
+  const result = test.result()
+  const note = result.state === 'skipped' ? result.note : undefined
+  return reason ?? note ?? `${test.module.relativeModuleId}: ${names.join(' > ')} (no reason given)`
 }

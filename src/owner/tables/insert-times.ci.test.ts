@@ -5,7 +5,7 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { onlyOn, serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
 import { insertsOf, insertTimesOn, tiesSql } from './test-support/insert-time-conformance.ts'
@@ -15,7 +15,8 @@ for (const engine of ['postgres', 'mariadb'] as const) {
   describe.skipIf(missing !== null)(`on ${engine}${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
     insertTimesOn(engine)
 
-    it("starts a period neither before its predecessor's end, nor in the future", async () => {
+    it("starts a period neither before its predecessor's end, nor in the future", async (context) => {
+      context.skip(engine === 'mariadb' && onlyOn('MariaDB') !== '', 'MySQL has no periods')
       const columns = {
         postgres: `at timestamptz(3) default now(), since timestamptz(3) default now(), until timestamptz default '2999-01-01',
           exclude using gist (int4range(id % 100, id % 100 + 1) with &&, tstzrange(since, until) with &&)`,
