@@ -92,8 +92,9 @@ export interface Transaction<Given extends DatabasesGiven = readonly string[]> {
    * Runs `run` in a savepoint. If `run` throws, its changes are rolled back in all databases, and the transaction
    * continues.
    *
-   * If other code has sent a statement in the meantime, the rollback aborts the whole transaction with
-   * `transaction-nested`. So await a savepoint before you send other statements. Savepoints cannot be nested.
+   * If a statement was sent outside the async context of `run` in the meantime, the rollback aborts the whole
+   * transaction with `transaction-nested`. So await a savepoint before you send other statements. Savepoints cannot be
+   * nested.
    */
   savepoint<T>(run: () => Promise<T>): Promise<T>
   /** Returns the commit plan that would be used if the transaction committed now, and the reasons for it. */

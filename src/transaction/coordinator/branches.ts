@@ -157,12 +157,13 @@ export class Branches {
     await this.#waitUntilIdle()
     const before = this.#voteBeforeSavepoint
     if (before === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
+    const cause = this.#vote?.error
     this.#vote = before
     await this.#onAllBranches((branch) => branch.rollbackToSavepoint())
     // A statement that is sent during the rollback can still overtake it, so this check comes last.
     const outsideStatementIn = this.#savepointScope?.outsideStatementIn ?? null
     if (outsideStatementIn === null) return
-    this.#vote ??= outsideStatementVote(outsideStatementIn)
+    this.#vote ??= outsideStatementVote(outsideStatementIn, cause)
     this.#voteBeforeSavepoint = this.#vote
   }
 
@@ -257,7 +258,7 @@ export class Branches {
 }
 
 /** A callback of the savepoint that has lost its async context cannot be told from other code, so the message names both remedies. */
-function outsideStatementVote(database: string): AbortVote {
-  const message = `A savepoint was rolled back after code outside its async context had used '${database}'. Await savepoint() before other statements. Bind the savepoint's own callbacks with AsyncResource.bind().`
-  return { participant: database, error: new HeadraceError('transaction-nested', message, { details: { database } }) }
+function outsideStatementVote(database: string, cause: unknown): AbortVote {
+  const message = `A savepoint was rolled back after code outside its async context had used '${database}'. Await savepoint() before other statements. Bind every queued job and callback with AsyncResource.bind().`
+  return { participant: database, error: new HeadraceError('transaction-nested', message, { cause, details: { database } }) }
 }

@@ -306,7 +306,10 @@ describe('a statement that runs concurrently with a savepoint', () => {
     const world = new World()
     world.wallet.begin = () => Promise.reject(new HeadraceError('engine-unavailable'))
     const send = (wallet: Database) => resultOrError(write(wallet))
-    expect(await world.clock.run(runConcurrentStatement(world, refuse, send))).toEqual(code('transaction-nested'))
+    expect(await world.clock.run(runConcurrentStatement(world, refuse, send))).toMatchObject({
+      code: 'transaction-nested',
+      cause: code('engine-unavailable'),
+    })
     expect(world.orders.store.rows('item')).toEqual([])
   })
 
