@@ -62,6 +62,8 @@ export interface BranchStart {
    * a vote to abort the transaction.
    */
   readonly signal?: AbortSignal
+  /** Called at least once before each call of the raw client, in the caller's async context. */
+  readonly onClientCall?: (() => void) | undefined
 }
 
 /** The record of whether a global transaction commits or aborts. Home stores it until every branch is known to have ended. */

@@ -124,6 +124,7 @@ export class PostgresBranch implements Branch {
   #sendQueue: Promise<unknown> = Promise.resolve()
   #rollbackResult: Promise<boolean> | null = null
   #client: object | null = null
+  readonly #onClientCall: BranchStart['onClientCall']
   /**
    * The statement that restores the session's original time zone. It is set once the app has accessed the raw client.
    * Null if the session stays in UTC.
@@ -155,6 +156,7 @@ export class PostgresBranch implements Branch {
     this.#methods = methods
     this.#deadlineMs = start.statementTimeoutMs + deadlineGraceMs
     this.#signal = start.signal
+    this.#onClientCall = start.onClientCall
     this.#beforePrepare = beforePrepare
     this.#triggers = context.triggers
     this.#catalogConnections = context.catalogConnections
@@ -234,6 +236,7 @@ export class PostgresBranch implements Branch {
     }
     this.#client ??= scopedClient(this.#connection.client, postgresMethods, () => {
       if (this.#hasEnded()) throw this.#closedError()
+      this.#onClientCall?.()
     })
     return this.#client
   }

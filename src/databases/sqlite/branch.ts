@@ -38,6 +38,7 @@ export class SqliteBranch implements Branch {
   readonly #file: Connections
   readonly #transaction: WriteTransaction
   readonly #signal: AbortSignal | undefined
+  readonly #onClientCall: BranchStart['onClientCall']
   /** Removes the hook that rolls back this branch when the file is closed. */
   readonly #removeCloseHook: () => void
   #isOpen = true
@@ -49,12 +50,13 @@ export class SqliteBranch implements Branch {
   /** An error that a rollback to a savepoint cannot recover from. */
   #fatalError: HeadraceError | null = null
 
-  constructor(file: Connections, transaction: WriteTransaction, { gid, signal }: BranchStart) {
+  constructor(file: Connections, transaction: WriteTransaction, { gid, signal, onClientCall }: BranchStart) {
     this.participant = file.name
     this.gid = gid
     this.#file = file
     this.#transaction = transaction
     this.#signal = signal
+    this.#onClientCall = onClientCall
     this.#removeCloseHook = file.lifetime.onClose(() => this.#rollBack())
     signal?.addEventListener('abort', this.#onAbort)
     openBranches.set(transaction.writer, this)
@@ -83,6 +85,7 @@ export class SqliteBranch implements Branch {
     this.#assertOpen()
     this.#assertInTransaction()
     this.#wrote = true
+    this.#onClientCall?.()
   }
 
   /**
@@ -99,6 +102,7 @@ export class SqliteBranch implements Branch {
     }
     open.#assertInTransaction()
     if (!isRead) open.#wrote = true
+    open.#onClientCall?.()
   }
 
   get wrote(): boolean {

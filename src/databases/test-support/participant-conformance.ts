@@ -219,6 +219,21 @@ export function participantConformance(runner: ParticipantRunner, engine: string
       }
     })
 
+    guarantee('reports a statement of its client before it returns to the caller', ['alter'], async (open) => {
+      let isReported = false
+      const onClientCall = (): void => {
+        isReported = true
+      }
+      const branch = await (await open()).begin({ gid: newGid(), statementTimeoutMs, onClientCall })
+      const { client } = branch
+      const wasReportedEarly = isReported
+      const inserted = harness.insertRaw(client, newId(), 1)
+      const reports = [wasReportedEarly, isReported]
+      await inserted
+      await branch.abort()
+      assert.deepEqual(reports, [false, true])
+    })
+
     guarantee('keeps exclusive use of its client even if the app releases the client', ['releaseClient'], async (open) => {
       const one = await open()
       for (const end of ['abort', 'commit'] as const) {

@@ -110,7 +110,7 @@ export class Branches {
     const existing = this.#beginning.get(name)
     if (existing !== undefined) return existing
     const begin = async (): Promise<Branch> => {
-      const branch = await this.#deployment.participant(name).begin(this.#start)
+      const branch = await this.#deployment.participant(name).begin({ ...this.#start, onClientCall: () => this.#recordIfOutside(name) })
       this.#begun.set(name, branch)
       if (this.#lockTimeoutMs !== null) await branch.waitForRows?.(this.#lockTimeoutMs)
       // If a savepoint is open, the new branch needs it too, so that a rollback to the savepoint also undoes this branch's statements.
@@ -164,6 +164,7 @@ export class Branches {
     const outsideStatementIn = this.#savepointScope?.outsideStatementIn ?? null
     if (outsideStatementIn === null) return
     this.#vote ??= outsideStatementVote(outsideStatementIn, cause)
+    // This is no failure inside the savepoint, so it must not prevent the savepoint's release.
     this.#voteBeforeSavepoint = this.#vote
   }
 
@@ -220,7 +221,7 @@ export class Branches {
 
   async #callAndRecordFailure<T>(name: string, action: (branch: Branch) => Promise<T>): Promise<T> {
     if (!this.#isOpen) throw this.#closedError()
-    if (this.#savepointScope?.isOwn() === false) this.#savepointScope.outsideStatementIn = name
+    this.#recordIfOutside(name)
     try {
       const branch = await this.begin(name)
       // A call that was accepted before `close` is still part of the transaction. Skip the call only if the transaction is being
@@ -231,6 +232,10 @@ export class Branches {
       this.#vote ??= { participant: name, error }
       throw error
     }
+  }
+
+  #recordIfOutside(name: string): void {
+    if (this.#savepointScope?.isOwn() === false) this.#savepointScope.outsideStatementIn = name
   }
 
   #closedError(): HeadraceError {

@@ -6,8 +6,9 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Database } from '../../databases/contract.ts'
 import { type MemoryCall, type MemoryFault, MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { sqlite } from '../../entries/sqlite.ts'
+import { deferred } from '../../std/async/deferred.ts'
 import { createCoordinator } from './coordinator.ts'
-import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
+import type { Coordinator, CoordinatorOptions, Transaction } from '../coordinator-contract.ts'
 
 const schema = 'create table if not exists t (id text primary key not null, n integer not null)'
 let folder: string
@@ -189,4 +190,32 @@ describe('a transaction that writes to a SQLite file', () => {
     expect([inServer(), await inFile(one)]).toEqual([10, 10])
     expect([...store.prepared.keys()]).toEqual([])
   })
+})
+
+it.each([
+  ['inside', undefined, 9],
+  ['outside', code('transaction-nested'), 10],
+])('handles the rollback of a statement that the raw client sent %s a savepoint', async (where, error, left) => {
+  const coordinator = await start()
+  const prepare = (tx: Transaction) =>
+    tx.client('shop').then((client) => (client as { prepare(text: string): { run(): void } }).prepare('update t set n = n - 5'))
+  // SQLite lets an app reuse a prepared statement in later transactions.
+  for (const reused of [await coordinator.transaction({}, prepare), undefined]) {
+    const transaction = coordinator.transaction({}, async (tx) => {
+      await tx.database('shop').updateMany('t', 'id', [{ id: 'x', n: 9 }])
+      const statement = reused ?? (await prepare(tx))
+      const [opened, sent] = [deferred<void>(), deferred<void>()]
+      const saved = tx.savepoint(async () => {
+        if (where === 'inside') statement.run()
+        opened.resolve()
+        await sent.promise
+        throw new Error('no')
+      })
+      await opened.promise
+      if (where === 'outside') statement.run()
+      sent.resolve()
+      await expect(saved).rejects.toThrow('no')
+    })
+    expect([await transaction.catch((thrown: unknown) => thrown), await inFile(coordinator)]).toEqual([error, left])
+  }
 })
