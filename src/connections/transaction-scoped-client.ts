@@ -3,6 +3,7 @@
  * after the transaction has ended. A statement sent at that point would commit immediately, or become part of an
  * unrelated transaction, so the wrapper refuses it.
  */
+import { AsyncResource } from 'node:async_hooks'
 import { HeadraceError } from '../std/errors/errors.ts'
 
 /** The names of the client methods that the wrapper intercepts for one driver library. */
@@ -14,6 +15,8 @@ export interface ClientMethods {
    * The wrapper ignores these calls, because only the code that acquired the client may release it.
    */
   readonly releases: ReadonlySet<PropertyKey>
+  /** The property that holds the same connection with a callback API. Its methods return emitters, so they cannot be delayed. */
+  readonly callbackApi?: string | undefined
   /** Called with the value of each promise that a sending method has returned. */
   readonly onResult?: ((result: unknown) => void) | undefined
 }
@@ -24,7 +27,13 @@ export const mysqlMethods: ClientMethods = {
   sends: new Set(['query', 'execute', 'prepare', 'beginTransaction', 'commit', 'rollback', 'changeUser', 'reset', 'destroy']),
   // On a pooled `mysql2` connection, `end` also releases the connection.
   releases: new Set(['release', 'end', Symbol.asyncDispose]),
+  callbackApi: 'connection',
 }
+
+/** SQLite runs an iterator's statement in `next`. */
+const iteratorMethods: ClientMethods = { sends: new Set(['next']), releases: new Set() }
+
+type CheckOpen = (target: object, args: readonly unknown[]) => unknown
 
 /** The methods that return a prepared statement or a cache of prepared statements. Their results are wrapped too. */
 const prepares = new Set<PropertyKey>(['prepare', 'createTagStore'])
@@ -61,40 +70,60 @@ export async function withScopedClient<Client extends object, T>(
  */
 export function scopedClient<Client extends object>(
   client: Client,
-  { sends, releases, onResult }: ClientMethods,
-  checkOpen: (target: object, args: readonly unknown[]) => unknown,
+  methods: ClientMethods,
+  checkOpen: CheckOpen,
   refuse: (error: unknown, args: readonly unknown[]) => unknown = createRejecter(),
 ): Client {
-  const scopedStatement = (statement: object): object =>
-    scopedClient(statement, { sends, releases: new Set(), onResult }, checkOpen, refuse)
-  return new Proxy(client, {
-    get(target, name) {
-      const value: unknown = Reflect.get(target, name, target)
-      if (typeof value !== 'function' || name === 'constructor') return value
-      if (releases.has(name)) return async () => {}
-      if (!sends.has(name)) return value.bind(target)
-      return (...args: unknown[]): unknown => {
-        const send = (): unknown => {
-          const result = Reflect.apply(value, target, args) as object | PromiseLike<object>
-          if (!prepares.has(name)) return onResult !== undefined && result instanceof Promise ? observed(result, onResult) : result
-          return 'then' in result ? result.then(scopedStatement) : scopedStatement(result)
+  const { onResult } = methods
+  const wrap = (object: object, { sends, releases, callbackApi }: ClientMethods, check: CheckOpen): object =>
+    new Proxy(object, {
+      get(target, name, proxy) {
+        /** A chained method returns its object, and a statement can refer to its client. Neither may escape the wrapper. */
+        const keepWrapped = (each: unknown): unknown => (each === target ? proxy : each === client ? scoped : each)
+        const value: unknown = Reflect.get(target, name, target)
+        if (name === callbackApi && value instanceof Object) return wrap(value, { sends, releases }, withoutWaiting(check))
+        if (typeof value !== 'function' || name === 'constructor') return keepWrapped(value)
+        if (releases.has(name)) return async () => {}
+        if (!sends.has(name)) return (...args: unknown[]) => keepWrapped(Reflect.apply(value, target, args))
+        const wrapStatement = (statement: object): object => wrap(statement, { sends, releases: new Set() }, check)
+        return (...given: unknown[]): unknown => {
+          const args = withBoundCallback(given, prepares.has(name) ? wrapStatement : undefined)
+          const send = (): unknown => {
+            const result = Reflect.apply(value, target, args) as object | PromiseLike<object>
+            if (name === 'iterate') return wrap(result, iteratorMethods, () => check(target, args))
+            if (!prepares.has(name)) return onResult !== undefined && result instanceof Promise ? observed(result, onResult) : result
+            return 'then' in result ? result.then(wrapStatement) : wrapStatement(result)
+          }
+          let ready: unknown
+          try {
+            ready = check(target, args)
+          } catch (error) {
+            return refuse(error, args)
+          }
+          if (!(ready instanceof Promise)) return send()
+          const sent: Promise<unknown> = ready.then(send, (error: unknown) => {
+            // The transaction has failed and reports this error itself, so prevent an unhandled rejection here.
+            sent.catch(() => {})
+            throw error
+          })
+          return sent
         }
-        let ready: unknown
-        try {
-          ready = checkOpen(target, args)
-        } catch (error) {
-          return refuse(error, args)
-        }
-        if (!(ready instanceof Promise)) return send()
-        const sent: Promise<unknown> = ready.then(send, (error: unknown) => {
-          // The transaction has failed and reports this error itself, so prevent an unhandled rejection here.
-          sent.catch(() => {})
-          throw error
-        })
-        return sent
-      }
-    },
-  })
+      },
+    })
+  const scoped = wrap(client, methods, checkOpen) as Client
+  return scoped
+}
+
+function withoutWaiting(check: CheckOpen): CheckOpen {
+  return (target, args) => void Promise.resolve(check(target, args)).catch(() => {})
+}
+
+/** Binds a call's callback to the caller's async context, because a driver would run it in the context of its socket. */
+function withBoundCallback(args: readonly unknown[], wrapResult?: (result: object) => object): readonly unknown[] {
+  const callback = args.at(-1)
+  if (typeof callback !== 'function') return args
+  const wrapping = (error: unknown, result?: object): unknown => callback(error, result && wrapResult?.(result))
+  return args.with(-1, AsyncResource.bind(wrapResult === undefined ? (callback as () => unknown) : wrapping))
 }
 
 async function observed(running: Promise<unknown>, onResult: (result: unknown) => void): Promise<unknown> {

@@ -62,7 +62,7 @@ export interface BranchStart {
    * a vote to abort the transaction.
    */
   readonly signal?: AbortSignal
-  /** Called at least once before each call of the raw client, in the caller's async context. */
+  /** Called before the raw client sends a statement, in the caller's async context. */
   readonly onClientCall?: (() => void) | undefined
 }
 

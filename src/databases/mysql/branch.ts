@@ -186,8 +186,12 @@ export class MysqlBranch implements Branch {
       if (Array.isArray(result)) this.#connection.recordSettings([result[0] as Result].flat() as Result[])
     }
     return scopedClient(this.#connection.client, { ...mysqlMethods, onResult }, () => {
-      this.#beforeClientCall()
-      return begun.then(() => this.#beforeClientCall())
+      this.#assertClientUsable()
+      this.#start.onClientCall?.()
+      const ready = begun.then(() => this.#assertClientUsable())
+      // A later savepoint must not overtake this call.
+      this.#lastCall = Promise.allSettled([this.#lastCall, ready]).then(() => undefined)
+      return ready
     })
   }
 
@@ -383,9 +387,8 @@ export class MysqlBranch implements Branch {
    * Refuses calls of the raw client once the branch's final statements have been sent, because a later statement would
    * run in autocommit mode.
    */
-  #beforeClientCall(): void {
+  #assertClientUsable(): void {
     if (this.#hasEnded() || this.#state === 'ending') throw closedError(this.participant, this.gid)
-    this.#start.onClientCall?.()
   }
 
   /** Checks the session in the same round trip, so that the next branch can use it at once. */

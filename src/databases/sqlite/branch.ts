@@ -102,7 +102,8 @@ export class SqliteBranch implements Branch {
     }
     open.#assertInTransaction()
     if (!isRead) open.#wrote = true
-    open.#onClientCall?.()
+    // A read by the statement of an earlier transaction may come from code that has nothing to do with the open branch.
+    if (!isRead || open === this) open.#onClientCall?.()
   }
 
   get wrote(): boolean {
