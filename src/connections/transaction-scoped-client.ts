@@ -30,8 +30,8 @@ export const mysqlMethods: ClientMethods = {
   callbackApi: 'connection',
 }
 
-/** SQLite runs an iterator's statement in `next`. */
-const iteratorMethods: ClientMethods = { sends: new Set(['next']), releases: new Set() }
+/** SQLite runs an iterator's statement in these methods. */
+const iteratorMethods: ClientMethods = { sends: new Set(['next', 'toArray']), releases: new Set() }
 
 type CheckOpen = (target: object, args: readonly unknown[]) => unknown
 
@@ -83,16 +83,23 @@ export function scopedClient<Client extends object>(
         const value: unknown = Reflect.get(target, name, target)
         if (name === callbackApi && value instanceof Object) return wrap(value, { sends, releases }, withoutWaiting(check))
         if (typeof value !== 'function' || name === 'constructor') return keepWrapped(value)
-        if (releases.has(name)) return async () => {}
+        if (releases.has(name)) return ignoreRelease
+        // `mysql2` would create a new client with the promise API.
+        if (name === 'promise') return () => scoped
         if (!sends.has(name)) return (...args: unknown[]) => keepWrapped(Reflect.apply(value, target, args))
         const wrapStatement = (statement: object): object => wrap(statement, { sends, releases: new Set() }, check)
         return (...given: unknown[]): unknown => {
           const args = withBoundCallback(given, prepares.has(name) ? wrapStatement : undefined)
           const send = (): unknown => {
             const result = Reflect.apply(value, target, args) as object | PromiseLike<object>
-            if (name === 'iterate') return wrap(result, iteratorMethods, () => check(target, args))
+            if (name === 'iterate') {
+              // Helpers such as `map` call the iterator's own `next`, so a proxy around the iterator would not see them.
+              const { next, toArray } = wrap(result, iteratorMethods, () => check(target, args)) as Record<'next' | 'toArray', unknown>
+              return Object.defineProperties(result, { next: { value: next }, toArray: { value: toArray } })
+            }
             if (!prepares.has(name)) return onResult !== undefined && result instanceof Promise ? observed(result, onResult) : result
-            return 'then' in result ? result.then(wrapStatement) : wrapStatement(result)
+            // A driver that has passed an error to the callback returns nothing.
+            return result && ('then' in result ? result.then(wrapStatement) : wrapStatement(result))
           }
           let ready: unknown
           try {
@@ -114,16 +121,21 @@ export function scopedClient<Client extends object>(
   return scoped
 }
 
+async function ignoreRelease(callback?: unknown): Promise<void> {
+  if (typeof callback === 'function') process.nextTick(callback)
+}
+
 function withoutWaiting(check: CheckOpen): CheckOpen {
   return (target, args) => void Promise.resolve(check(target, args)).catch(() => {})
 }
 
 /** Binds a call's callback to the caller's async context, because a driver would run it in the context of its socket. */
 function withBoundCallback(args: readonly unknown[], wrapResult?: (result: object) => object): readonly unknown[] {
-  const callback = args.at(-1)
+  const index = args.findLastIndex((each) => typeof each === 'function')
+  const callback = args[index]
   if (typeof callback !== 'function') return args
   const wrapping = (error: unknown, result?: object): unknown => callback(error, result && wrapResult?.(result))
-  return args.with(-1, AsyncResource.bind(wrapResult === undefined ? (callback as () => unknown) : wrapping))
+  return args.with(index, AsyncResource.bind(wrapResult === undefined ? (callback as () => unknown) : wrapping))
 }
 
 async function observed(running: Promise<unknown>, onResult: (result: unknown) => void): Promise<unknown> {

@@ -86,6 +86,8 @@ export interface Branch {
    * offer. Accessing the client counts as a write.
    */
   readonly client: unknown
+  /** Resolves when `client` is inside the transaction. Read it after `client`. Undefined if there is nothing to wait for. */
+  readonly clientReady?: Promise<unknown> | undefined
   /** False only if the branch has sent nothing but plain reads. Such a branch can be left out of the commit protocol. */
   readonly wrote: boolean
   /** Sets `wrote` if a plain read has written, such as through a view that calls a function. No call may be in flight. */

@@ -109,6 +109,7 @@ export class MysqlBranch implements Branch {
   /** A failure that a rollback to a savepoint cannot recover from. */
   #fatalError: unknown = null
   #client: object | null = null
+  clientReady: Promise<unknown> | undefined
   /**
    * The row lock timeout in milliseconds. The server supports only whole seconds, so this finer limit is enforced as
    * the timeout of each of the app's statements.
@@ -182,6 +183,7 @@ export class MysqlBranch implements Branch {
   #lendClient(): object {
     variablesOf(this.#connection).enterRaw(this.#scope)
     const begun = this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
+    this.clientReady = begun
     const onResult = (result: unknown): void => {
       if (Array.isArray(result)) this.#connection.recordSettings([result[0] as Result].flat() as Result[])
     }

@@ -102,8 +102,7 @@ export class SqliteBranch implements Branch {
     }
     open.#assertInTransaction()
     if (!isRead) open.#wrote = true
-    // A read by the statement of an earlier transaction may come from code that has nothing to do with the open branch.
-    if (!isRead || open === this) open.#onClientCall?.()
+    open.#onClientCall?.()
   }
 
   get wrote(): boolean {

@@ -99,7 +99,11 @@ export class Branches {
   /** Returns the database driver's native client, which runs inside the branch's transaction. */
   client(name: string): Promise<unknown> {
     this.database(name)
-    return this.#call(name, async (branch) => branch.client)
+    return this.#call(name, async (branch) => {
+      const { client } = branch
+      await branch.clientReady
+      return client
+    })
   }
 
   /**

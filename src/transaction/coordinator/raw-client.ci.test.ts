@@ -16,8 +16,7 @@ type Engine = 'sqlite' | 'postgres' | 'mariadb'
 const insert = (id: number): string => `insert into item values (${id})`
 const aborted = ['transaction-nested', []]
 
-/** Opens a database, and returns a function that runs a transaction and reports its error code and the stored ids. */
-async function start(engine: Engine): Promise<(run: (tx: Transaction, client: Client) => Promise<unknown>) => Promise<unknown>> {
+async function open(engine: Engine) {
   const { handle, runExternal } = await openDatabase(engine, 'create table item (id integer primary key)')
   const coordinator = await createCoordinator({
     deployment: 'test',
@@ -26,11 +25,17 @@ async function start(engine: Engine): Promise<(run: (tx: Transaction, client: Cl
     retriesMax: 0,
   })
   onTestFinished(() => coordinator.close())
+  return { coordinator, storedIds: async () => (await runExternal('select id from item order by id')).map((row) => row['id']) }
+}
+
+/** Opens a database, and returns a function that runs a transaction and reports its error code and the stored ids. */
+async function start(engine: Engine): Promise<(run: (tx: Transaction, client: Client) => Promise<unknown>) => Promise<unknown>> {
+  const { coordinator, storedIds } = await open(engine)
   return async (run) => {
     const code = await coordinator
-      .transaction({}, async (tx) => void (await run(tx, await tx.client(handle.name))))
+      .transaction({}, async (tx) => void (await run(tx, await tx.client('shop'))))
       .catch((error) => error.code ?? error)
-    return [code, (await runExternal('select id from item order by id')).map((row) => row['id'])]
+    return [code, await storedIds()]
   }
 }
 
@@ -77,7 +82,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       const result = await transact(async (tx, client) => {
         await client.query(insert(1))
         const { query } = callbackApiOf(client)
-        await rollBackAfter(tx, () => new Promise((resolve) => query(insert(2), () => query(insert(3), resolve))))
+        await rollBackAfter(tx, () => new Promise((resolve) => query(insert(2), () => query(insert(3), resolve), undefined)))
       })
       expect(result).toEqual([undefined, [1]])
     })
@@ -87,24 +92,49 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await transact((tx, client) => Promise.all([client.query(insert(1)), rollBackAfter(tx, () => {})]))).toEqual([undefined, [1]])
     })
 
-    if (engine === 'mariadb')
-      it('notices an outside statement that was prepared with a callback', async () => {
-        const transact = await start(engine)
-        const result = await transact(async (tx, client) => {
-          const statement = await promisify(client.connection.prepare)(insert(1))
-          await besideSavepoint(tx, () => new Promise((resolve) => statement.execute([], resolve)))
-        })
-        expect(result).toEqual(aborted)
+    if (engine === 'postgres') return
+
+    it('notices an outside statement that was prepared with a callback', async () => {
+      const transact = await start(engine)
+      const result = await transact(async (tx, client) => {
+        const statement = await promisify(client.connection.prepare)(insert(1))
+        await besideSavepoint(tx, () => new Promise((resolve) => statement.execute([], resolve)))
       })
+      expect(result).toEqual(aborted)
+    })
+
+    it('notices an outside statement of promise()', async () => {
+      const transact = await start(engine)
+      expect(await transact((tx, client) => besideSavepoint(tx, () => client.connection.promise().query(insert(1))))).toEqual(aborted)
+    })
+
+    it('calls back when it ignores end()', async () => {
+      const transact = await start(engine)
+      expect(await transact((_, client) => promisify(client.connection.end)())).toEqual([undefined, []])
+    })
+
+    it('rolls back a statement with a callback that is sent while the branch begins', async () => {
+      const { coordinator, storedIds } = await open(engine)
+      const transaction = coordinator.transaction({}, async (tx) => {
+        const send = (client: Client) => promisify(client.connection.query)(insert(1))
+        await Promise.all([tx.database('shop').sql`select 1`, tx.client('shop').then(send)])
+        throw new Error('undo')
+      })
+      await expect(transaction).rejects.toThrow('undo')
+      expect(await storedIds()).toEqual([])
+    })
   })
 }
 
 describe('on sqlite', () => {
-  it('notices an iterator that runs its statement outside the savepoint', async () => {
+  it.each([
+    ['next', (rows: Client) => [...rows]],
+    ['toArray', (rows: Client) => rows.toArray()],
+  ])("notices an iterator's %s outside the savepoint", async (_, consume) => {
     const transact = await start('sqlite')
     const result = await transact((tx, client) => {
       const rows = client.prepare(`${insert(1)} returning id`).iterate()
-      return besideSavepoint(tx, () => [...rows])
+      return besideSavepoint(tx, () => consume(rows))
     })
     expect(result).toEqual(aborted)
   })
@@ -118,7 +148,7 @@ describe('on sqlite', () => {
     expect(result).toEqual(aborted)
   })
 
-  it('ignores a read by the statement of an earlier transaction', async () => {
+  it('notices an outside read by the statement of an earlier transaction', async () => {
     const transact = await start('sqlite')
     let statement: Client
     await transact(async (_, client) => {
@@ -128,6 +158,6 @@ describe('on sqlite', () => {
       client.exec(insert(1))
       return besideSavepoint(tx, () => statement.get())
     })
-    expect(result).toEqual([undefined, [1]])
+    expect(result).toEqual(aborted)
   })
 })
