@@ -156,7 +156,7 @@ function createRejecter(): (error: unknown, args: readonly unknown[]) => unknown
     hasWarned = true
   }
   return (error, args) => {
-    const callback = args.at(-1)
+    const callback = args.findLast((each) => typeof each === 'function')
     const query = args[0] as { handleError?: (error: unknown) => void } | undefined
     const isQuery = typeof query?.handleError === 'function'
     if (typeof callback === 'function') process.nextTick(callback, error)

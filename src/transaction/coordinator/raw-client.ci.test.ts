@@ -92,6 +92,15 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       expect(await transact((tx, client) => Promise.all([client.query(insert(1)), rollBackAfter(tx, () => {})]))).toEqual([undefined, [1]])
     })
 
+    it('refuses a late statement through its callback, even if that is not the last argument', async () => {
+      const transact = await start(engine)
+      let kept: Client
+      await transact(async (_, client) => {
+        kept = callbackApiOf(client)
+      })
+      expect(await new Promise((resolve) => kept.query(insert(1), resolve, undefined))).toMatchObject({ code: 'transaction-closed' })
+    })
+
     if (engine === 'postgres') return
 
     it('notices an outside statement that was prepared with a callback', async () => {
