@@ -16,6 +16,12 @@ export const limitTable = Object.freeze({
     10_000_000,
     'Maximum number of commands that callers are waiting for at one time. Further commands get 429 overloaded.',
   ),
+  waitingRoomMsMax: number(
+    5_000,
+    1,
+    86_400_000,
+    'Maximum expected wait of a request that waits for its outcome. A request that would wait longer gets 503 queue-slow.',
+  ),
   waitingCommandsMax: number(
     2_000_000,
     1,
@@ -32,10 +38,15 @@ export const limitTable = Object.freeze({
     60_000,
     1,
     86_400_000,
-    'Maximum expected wait of a new command. A command that would wait longer gets 503 queue-slow.',
+    'Maximum expected wait of any new command, including one that only needs to be stored. A command that would wait longer gets 503 queue-slow.',
   ),
-  memoryCommandsMax: number(8192, 16, 1_000_000, 'Maximum number of waiting commands kept in memory. The rest wait in home.'),
-  memoryBytesMax: number(32 * 1024 ** 2, 1024, 2 ** 40, 'Maximum total size of the waiting commands kept in memory.'),
+  memoryCommandsMax: number(8192, 16, 1_000_000, 'Maximum number of accepted commands that wait in memory. The rest wait in home.'),
+  memoryBytesMax: number(
+    32 * 1024 ** 2,
+    1024,
+    2 ** 40,
+    'Maximum total size of the accepted commands that wait in memory, and separately of the waiting room.',
+  ),
   batchCommandsMax: number(512, 1, 10_000, 'Maximum number of commands in one batch.'),
   batchBytesMax: number(
     4 * 1024 ** 2,
@@ -55,7 +66,12 @@ export const limitTable = Object.freeze({
     "How long an edge caches the caller's identity for the same headers. A revoked session is still accepted for up to this long.",
   ),
   cacheBytesMax: number(64 * 1024 ** 2, 64 * 1024, 2 ** 40, 'Maximum total size of the query results cached in memory.'),
-  queriesMax: number(1_000, 1, 1_000_000, 'Maximum number of concurrent queries. Further queries get 429 overloaded.'),
+  queriesMax: number(
+    1_000,
+    1,
+    1_000_000,
+    'Maximum number of concurrent queries, and separately of calls of identify. Further queries get 429 overloaded, and further calls wait.',
+  ),
   watchIdentityMs: number(60_000, 100, 86_400_000, 'A watcher of a live query who loses access gets results for at most this long.'),
   watchLoadsMax: number(4, 1, 1_000, 'Maximum number of concurrent loads of one query for its watchers. Further loads wait.'),
   watchBytesMax: number(
@@ -135,6 +151,7 @@ export type LimitName = keyof typeof limitTable
  * do not provide them.
  */
 type LaterLimit =
+  | 'waitingRoomMsMax'
   | 'deadLettersMax'
   | 'deadEventsMax'
   | 'sendBytesMax'

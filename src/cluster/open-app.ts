@@ -125,7 +125,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     return trackCachedLoads(definition, await open())
   }
   const services = { ...baseServices, ...componentOperations(), databases: databasesOperation(definition.databases) }
-  const authenticator = new Authenticator(identify, definition.options.queriesMax)
+  const authenticator = new Authenticator(identify, definition.options)
   const { nodeName = nodeIdentity.name, linkHost, linkPort } = definition.options
   const home = await shareHome(homeOptions(options), { ...nodeIdentity, name: nodeName }, lastBatchStore)
   if (home === null) {

@@ -3,6 +3,7 @@
  * the command is resent to the next owner.
  */
 import {
+  leave,
   unavailableMsMax,
   type Caller,
   type CommandAddress,
@@ -56,7 +57,7 @@ export class PendingCommand implements Caller, Taken {
   #message: CommandMessage
   readonly #receivedAt = performance.now()
   #handle: Taken | null = null
-  #wantsPersist = false
+  #endWait: ((handle: Taken) => void) | null = null
   /** True if the command had already been sent to an owner before the most recent send. */
   #wasSent = false
   #failedOwners = 0
@@ -100,12 +101,17 @@ export class PendingCommand implements Caller, Taken {
     // Mark all later sends as resends, because any owner that has received the command may have applied it.
     if (!message.again) this.#message = { ...message, again: true }
     this.#handle = link.take(message, this)
-    if (this.#wantsPersist) this.#handle.keep()
+    this.#endWait?.(this.#handle)
   }
 
   keep(): void {
-    this.#wantsPersist = true
+    this.#endWait = (handle) => handle.keep()
     this.#handle?.keep()
+  }
+
+  leave(): void {
+    this.#endWait = leave
+    if (this.#handle !== null) leave(this.#handle)
   }
 
   /** True if the caller has waited longer than `unavailableMsMax`, the maximum time to wait for an owner. */

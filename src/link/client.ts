@@ -39,7 +39,7 @@ import { protocolError, fitsFrame, type Frame, FrameWriter, textBytesMax } from 
 import { ReconnectingSocket } from './reconnecting-socket.ts'
 import { createOperations } from './forward.ts'
 import { deserializeError, noCallNumber, pingMethod, statuses, toEdge, toOwner } from './protocol.ts'
-import { ownerExitedError, type OutboundCall, OutboundCommand, OutboundRequest } from './outbound-calls.ts'
+import { ownerExitedError, type OutboundCall, OutboundCommand, OutboundRequest, type WaitEnd } from './outbound-calls.ts'
 import { withTracing } from './tracing.ts'
 import type { WatchReply } from './watch-contract.ts'
 
@@ -233,10 +233,9 @@ export class LinkClient implements Link {
     return this.#state !== 'owned' || (this.#pendingPing !== null && performance.now() - this.#pendingPing.at > unreadMsMax)
   }
 
-  /** Asks the owner to persist a command, because its caller has stopped waiting for the outcome. */
-  requestPersist(number: number): void {
+  sendWaitEnd(kind: WaitEnd, number: number): void {
     if (this.#inFlight.get(number) === undefined || this.#state !== 'owned') return
-    this.#frames.begin(toOwner.persist)
+    this.#frames.begin(kind)
     this.#frames.number(number)
     this.#scheduleFlush()
   }

@@ -5,7 +5,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { SequenceMap } from '../std/collections/sequence-number-map.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { type ValidationTracker, trackValidation, type PreviousOwnerMessages } from './input-validation-tracker.ts'
-import { routingRules, isOperation, isRequest, type Link, type Settled } from './contract.ts'
+import { routingRules, isOperation, isRequest, leave, type Link, type Settled } from './contract.ts'
 import { protocolError, type Frame, FrameReader, FrameWriter } from './frames.ts'
 import { type InboundCall, RemoteCaller, RemoteRequest, type ReplyChannel } from './inbound-calls.ts'
 import { ReplyWriter } from './reply-writer.ts'
@@ -66,9 +66,7 @@ export class Connection implements ReplyChannel {
       this.#openCalls.clear()
       for (const each of open) {
         if (each instanceof AbortController) each.abort()
-        // Persist the command, so that its disconnected caller stops waiting. Otherwise that caller would count as waiting until
-        // the command is applied.
-        else each.handle?.keep()
+        else if (each.handle !== null) leave(each.handle)
       }
     })
   }
@@ -112,7 +110,8 @@ export class Connection implements ReplyChannel {
     if (kind !== toOwner.persist && kind !== toOwner.cancel) throw protocolError(`a message of kind ${kind}`)
     const open = this.#openCalls.get(frame.number())
     if (open instanceof AbortController) open.abort()
-    else open?.handle?.keep()
+    else if (kind === toOwner.persist) open?.handle?.keep()
+    else if (open?.handle) leave(open.handle)
   }
 
   #start(calls: readonly InboundCall[]): void {

@@ -61,7 +61,7 @@ export interface CommandMessage extends Sender {
   /** If true, the command waits for capacity instead of being refused while the node is full. Set for the lines of a bulk request. */
   readonly patient: boolean
   /**
-   * If true, an overloaded owner refuses the command immediately instead of queueing it for a long time. Set for a
+   * If true, the command waits in the waiting room while the next batch is full, within that room's limit. Set for a
    * single request whose client waits for the outcome.
    */
   readonly prompt: boolean
@@ -113,8 +113,18 @@ export interface Taken {
    * is ready first, `settled` is called instead.
    */
   keep(): void
+  /**
+   * Reports that nobody waits for a reply any more. A command in the waiting room is then refused. For any other command,
+   * this call means `keep`, which also stands in if the method is missing (`leave` below).
+   */
+  leave?(): void
   /** Present if a field of the input has selected the command's partition. See `CommandAddress.routingValue`. */
   readonly routingValue?: string | undefined
+}
+
+export function leave(handle: Taken): void {
+  if (handle.leave === undefined) handle.keep()
+  else handle.leave()
 }
 
 /** The state of a command id: done with an outcome, pending, or unknown. */

@@ -18,22 +18,25 @@ export interface OutboundCall {
   fail(error: HeadraceError): void
 }
 
-interface PersistRequester {
-  requestPersist(number: number): void
+/** The messages with which a caller stops waiting for an outcome. */
+export type WaitEnd = typeof toOwner.persist | typeof toOwner.cancel
+
+interface WaitEndSender {
+  sendWaitEnd(kind: WaitEnd, number: number): void
 }
 
 export class OutboundCommand implements OutboundCall, Taken {
   readonly number: number
   readonly caller: Caller
-  readonly #client: PersistRequester
+  readonly #client: WaitEndSender
   readonly #message: CommandMessage
-  #wantsPersist = false
+  #waitEnd: WaitEnd | null = null
   /** The number of times that the command has been sent. */
   attempts = 0
   /** The time when the command first lost its connection to an owner, on the monotonic clock. */
   interruptedAt: number | undefined
 
-  constructor(client: PersistRequester, number: number, message: CommandMessage, caller: Caller) {
+  constructor(client: WaitEndSender, number: number, message: CommandMessage, caller: Caller) {
     this.#client = client
     this.number = number
     this.#message = message
@@ -54,8 +57,16 @@ export class OutboundCommand implements OutboundCall, Taken {
   }
 
   keep(): void {
-    this.#wantsPersist = true
-    this.#client.requestPersist(this.number)
+    this.#endWait(toOwner.persist)
+  }
+
+  leave(): void {
+    this.#endWait(toOwner.cancel)
+  }
+
+  #endWait(kind: WaitEnd): void {
+    this.#waitEnd = kind
+    this.#client.sendWaitEnd(kind, this.number)
   }
 
   write(frames: FrameWriter): void {
@@ -75,8 +86,8 @@ export class OutboundCommand implements OutboundCall, Taken {
     frames.text(input)
     frames.text(traceparent)
     this.attempts += 1
-    if (!this.#wantsPersist) return
-    frames.begin(toOwner.persist)
+    if (this.#waitEnd === null) return
+    frames.begin(this.#waitEnd)
     frames.number(this.number)
   }
 

@@ -24,7 +24,7 @@ export const toOwner = {
   persist: 3,
   /** Sends a request or operation. Fields: call number, method name, arguments as JSON. */
   request: 4,
-  /** Cancels a request whose caller has stopped waiting. Field: the request's call number. */
+  /** The caller of a request or a command has left. Field: the call number. An owner of an earlier release persists the command. */
   cancel: 5,
   /** The reply to `requestMetrics`. Field: the edge's metrics as JSON. */
   metrics: 6,

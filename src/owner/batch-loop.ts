@@ -1,6 +1,7 @@
 /**
  * The owner's main loop, which applies the waiting commands one batch after the other. Each iteration has these steps:
  *
+ *   accept   Requests leave the waiting room, and join the waiting commands.
  *   due      Due follow-ups join the waiting commands (follow-ups/follow-ups.ts).
  *   persist  Commands whose callers get a 202 response, and commands that do not fit in
  *            memory, are written to home, in order and in appends of bounded size.
@@ -32,7 +33,6 @@ import type { PendingReply } from './backlog/waiting-callers.ts'
 import type { Command } from './command.ts'
 import type { CostHistory } from './costs/recent-command-costs.ts'
 import { CostAccounting } from './costs/handler-time-accounting.ts'
-import { overloadError } from './admission/load-shedder.ts'
 import type { WriteHealth } from './health/write-health.ts'
 import type { HistoryRecorder } from './history/recorder.ts'
 import { isClosed, isOutage } from './failures/retry-policy.ts'
@@ -46,7 +46,6 @@ import type { Queues } from './command-queue/open.ts'
 import { reportBatch, reportRefusal } from './diagnostics.ts'
 import type { Stalls } from './health/stall-tracker.ts'
 import { TableSchemas } from './tables/schemas.ts'
-import type { TenantCounts } from './admission/tenant-command-counts.ts'
 import { ConstraintViolations } from './failures/constraint-violations.ts'
 import { nextAppend, type Backlog } from './backlog/backlog.ts'
 
@@ -69,7 +68,6 @@ export interface LoopDependencies {
   readonly watch: BatchObserver | null
   readonly writeHealth: WriteHealth
   readonly stalls: Stalls
-  readonly tenants: TenantCounts
   readonly costHistory: CostHistory
   readonly recorder: HistoryRecorder
   /** Admits waiting bulk commands. Called after each batch, because a batch frees capacity. */
@@ -156,7 +154,7 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { backlog, writeHealth, queues, followUps, fail } = this.#dependencies
+    const { backlog, queues, followUps, fail } = this.#dependencies
     const running = new Lifetime()
     this.#heartbeats.repeatDuring(running)
     try {
@@ -165,7 +163,8 @@ export class Loop {
         // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
         await new Promise(setImmediate)
         while (this.#isHeld) await pause(holdPollMs, this.#lifetime.signal)
-        this.#shedLoad()
+        this.#refuseOverdueDuringOutage()
+        backlog.acceptFromRoom()
         if (followUps.hasWork()) await this.#withFollowUps('read', () => followUps.admit())
         await this.#persistCommands()
         await this.#readBack()
@@ -174,10 +173,12 @@ export class Loop {
         if (queues.log !== null) await this.#persistPositions(queues.log)
         if (followUps.endIteration()) await this.#withFollowUps('begin', () => followUps.flush())
         this.#dependencies.stalls.workEnded()
-        backlog.endIteration(writeHealth.failure !== null)
       }
-      await this.#persistCommands()
-      for (let rest = backlog.takeBatch(); rest.length > 0; rest = backlog.takeBatch()) await this.#apply(rest, 'memory')
+      do {
+        backlog.acceptFromRoom()
+        await this.#persistCommands()
+        for (let rest = backlog.takeBatch(); rest.length > 0; rest = backlog.takeBatch()) await this.#apply(rest, 'memory')
+      } while (backlog.room.size > 0)
       if (queues.log !== null) await this.#persistPositions(queues.log)
       if (followUps.loaded.changing.size > 0) await this.#withFollowUps('begin', () => followUps.flush())
     } catch (error) {
@@ -196,18 +197,15 @@ export class Loop {
     return this.betweenBatches(work)
   }
 
-  #shedLoad(): void {
-    const { definition, backlog, writeHealth, tenants, recorder } = this.#dependencies
-    const toShed = backlog.selectToShed()
-    if (toShed.length === 0) return
-    // If writes are failing, report that failure to the callers instead of an overload, because the number of callers is not the cause.
-    const refusal = writeHealth.failure === null ? overloadError : refusalAfter(writeHealth.failure, definition.options)
-    backlog.refuse(toShed, refusal)
-    recorder.recordRefusals(toShed.length)
-    for (const { entry } of toShed) {
+  /** Without this, each batch of a crowd would use up its own retries before its callers learn that writes are failing. */
+  #refuseOverdueDuringOutage(): void {
+    const { definition, backlog, writeHealth, recorder } = this.#dependencies
+    if (writeHealth.failure === null || backlog.room.size === 0) return
+    const refusal = refusalAfter(writeHealth.failure, definition.options)
+    const refused = backlog.refuseOverdue(refusal)
+    recorder.recordRefusals(refused.length)
+    for (const { entry } of refused)
       reportRefusal(definition.name, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, refusal)
-      tenants.recordRefused(entry.tenant, refusal.code, true)
-    }
   }
 
   async #persistCommands(): Promise<void> {
@@ -389,7 +387,7 @@ export class Loop {
       home,
       backlog: { callers, admission },
     } = this.#dependencies
-    if (!home.shared || admission.ready === 0) return callers.sendReplies(replies)
+    if (!home.shared || admission.ready + admission.inRoom === 0) return callers.sendReplies(replies)
     // Wait for two event loop turns. The next batch is formed in the first turn, and has been sent to the server in the second.
     setImmediate(() => setImmediate(() => callers.sendReplies(replies)))
   }

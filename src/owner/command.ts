@@ -37,12 +37,19 @@ export interface Command {
  * The stage of a command inside the owner:
  *
  *   gate     a command of a bulk request, queued until there is capacity
+ *   room     in the waiting room, and not accepted yet
  *   ready    in memory, queued in the order in which commands are applied
  *   batch    being applied
  *   home     stored only in home, or about to be written there
  *   over     has an outcome, was refused, or is represented by another command with the same id
  */
-export type Stage = 'gate' | 'ready' | 'batch' | 'home' | 'over'
+export type Stage = 'gate' | 'room' | 'ready' | 'batch' | 'home' | 'over'
+
+/** Handles the calls of `Taken`. */
+export interface CallerRequests {
+  keep(command: CommandState): void
+  leave(command: CommandState): void
+}
 
 export class CommandState extends OutcomeWaiter implements Command, Taken {
   entry: Entry
@@ -59,7 +66,7 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
   delivered = false
   /** True if the caller no longer waits for the outcome, and only needs confirmation that the command is persisted in home. */
   persistRequested = false
-  readonly #onPersistRequest: (command: CommandState) => void
+  readonly #requests: CallerRequests
 
   constructor(
     entry: Entry,
@@ -67,7 +74,7 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
     checked: ValidatedInput | null,
     caller: Caller | null,
     stage: Stage,
-    onPersistRequest: (command: CommandState) => void,
+    requests: CallerRequests,
   ) {
     super(caller)
     this.entry = entry
@@ -75,7 +82,7 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
     this.validated = checked
     this.stage = stage
     this.inHome = checked === null
-    this.#onPersistRequest = onPersistRequest
+    this.#requests = requests
   }
 
   get isDurable(): boolean {
@@ -85,7 +92,11 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
   keep(): void {
     if (this.persistRequested) return
     this.persistRequested = true
-    this.#onPersistRequest(this)
+    this.#requests.keep(this)
+  }
+
+  leave(): void {
+    this.#requests.leave(this)
   }
 }
 

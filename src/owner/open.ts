@@ -105,7 +105,7 @@ export async function openOwner({
     const counts = await home.counts()
     const blocked = await home.blockedKeys()
     const isFirst = previousOwner === null && !hasOtherNodes
-    const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, partition, counts, blocked, tookOver: !isFirst })
+    const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, partition, counts, blocked })
     const followUps = await FollowUps.open({
       ...dependencies,
       home,

@@ -169,7 +169,6 @@ export class Owner implements Link {
       costHistory,
       recorder,
       stalls: this.stalls,
-      tenants: this.tenants,
       backlog,
       writeHealth: this.#writeHealth,
       drainBulkQueues: () => this.#drainBulkQueues(),
@@ -254,8 +253,8 @@ export class Owner implements Link {
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.followUpInspection.refreshMetrics()))
     this.#lifetime.every(tickMs, 'idle', () => {
-      const { ready, inHome, inQueue } = backlog.admission
-      recorder.samples.take(performance.now(), Date.now(), ready + inHome + inQueue)
+      const { inRoom, ready, inHome, inQueue } = backlog.admission
+      recorder.samples.take(performance.now(), Date.now(), inRoom + ready + inHome + inQueue)
       tenants.tick()
       capacityMonitor.tick()
       this.#exhaustedLimits.poll()
@@ -362,9 +361,16 @@ export class Owner implements Link {
 
   /** The status of this owner's partition, if home is a file. On a shared home, the node adds what it knows. */
   get partitionStatus(): PartitionStatus {
-    const { ready, inHome } = this.#backlog.admission
+    const { inRoom, ready, inHome } = this.#backlog.admission
     const problem = this.readiness.reason
-    return { isOwner: true, isHealthy: true, epoch: 0, problem, backlog: ready + inHome, perSecond: this.#recorder.samples.recentRate }
+    return {
+      isOwner: true,
+      isHealthy: true,
+      epoch: 0,
+      problem,
+      backlog: inRoom + ready + inHome,
+      perSecond: this.#recorder.samples.recentRate,
+    }
   }
 
   get readiness(): Readiness {

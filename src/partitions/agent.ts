@@ -106,7 +106,7 @@ export class Agent implements RunningApp {
     createMembership: (...args: [...Parameters<typeof fileMembership>, Member]) => Membership,
   ) {
     const { definition, nodeIdentity, identify } = options
-    const { nodeName: name = nodeIdentity.name, stopTimeoutMs, queriesMax } = definition.options
+    const { nodeName: name = nodeIdentity.name, stopTimeoutMs } = definition.options
     const declared = { count: definition.partitions ?? 1, rules: routingRulesOf(definition) }
     const commands = publicNamesOf(definition.commands)
     const member: Member = {
@@ -124,7 +124,7 @@ export class Agent implements RunningApp {
     this.#options = options
     this.#membership = membership
     this.identity = identityRule(definition)
-    this.#authenticator = new Authenticator(identify, queriesMax)
+    this.#authenticator = new Authenticator(identify, definition.options)
     this.#router = new Router({ generation: 0, count: 1, rules: {} }, commands)
     this.#outcomes = new OutcomeLookup(this.#router, () => this.#hasUnreadCalls || membership.mayHaveUndeliveredCommands)
     this.#partitions = new NodePartitions({

@@ -11,7 +11,7 @@ import { connectToPeer, edgeIdentity } from '../cluster/peers.ts'
 import { waitingMax, waitingUnitsMax } from '../cluster/pending-command.ts'
 import type { Layout } from '../home/partition-contract.ts'
 import { LinkClient } from '../link/client.ts'
-import { type Caller, type CommandMessage, type Settled, type Taken, unavailableMsMax } from '../link/contract.ts'
+import { type Caller, type CommandMessage, leave, type Settled, type Taken, unavailableMsMax } from '../link/contract.ts'
 import type { OutboundCommand } from '../link/outbound-calls.ts'
 import type { Route, Routes } from '../link/partition-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -131,7 +131,7 @@ class RoutedCommand implements Caller, Taken {
   #links: readonly LinkClient[] = []
   #partition = 0
   #handle: OutboundCommand | null = null
-  #wantsPersist = false
+  #endWait: ((handle: Taken) => void) | null = null
 
   constructor(router: Router, message: CommandMessage, caller: Caller, value: string | null, isByField: boolean) {
     this.routingValue = isByField ? (value ?? undefined) : undefined
@@ -146,12 +146,17 @@ class RoutedCommand implements Caller, Taken {
     this.#links = router.links
     this.#partition = router.partitionOf(this.#value)
     this.#handle = (router.links[this.#partition] as LinkClient).send(this.#message, this)
-    if (this.#wantsPersist) this.#handle.keep()
+    this.#endWait?.(this.#handle)
   }
 
   keep(): void {
-    this.#wantsPersist = true
+    this.#endWait = (handle) => handle.keep()
     this.#handle?.keep()
+  }
+
+  leave(): void {
+    this.#endWait = leave
+    if (this.#handle !== null) leave(this.#handle)
   }
 
   settled(outcome: Settled): void {

@@ -1,6 +1,6 @@
 /** Tests the responses that clients get when they exceed the rate limits or the capacity of an app. */
 import { describe, expect, test, vi } from 'vitest'
-import { afterTest, collectEvents } from '../support/apps.ts'
+import { afterTest } from '../support/apps.ts'
 import { call, post, startShop } from './fixture.ts'
 
 describe('a tenant that exceeds its rate limit', () => {
@@ -19,22 +19,24 @@ describe('a tenant that exceeds its rate limit', () => {
     expect(json).toMatchObject({ code: 'rate-limited', rateLimit: { policy: 'tenant', commands: 2, seconds: 3_600 } })
   })
 
-  test('gets the same 429 directly from the edge during a flood, and few of its requests reach the owner', async () => {
-    // Freeze the clock, because the edge forwards more requests to the owner as time passes.
+  test('gets the same 429 during a flood, but the edge holds the responses back', async () => {
+    // Freeze the clock, because the edge sends more refusals without a delay as time passes.
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
-    const { url } = await startShop({ app: { rates } })
+    const { url, server } = await startShop({ app: { rates } })
     const send = (id: number) => post(`${url}/commands/echo.any`, {}, { 'idempotency-key': String(id) })
-    for (let id = 0; id < 4; id++) await send(id)
-    await Promise.all(Array.from({ length: 99 }, () => send(3)))
-    const admissionEvents = collectEvents('headrace:admission')
-    const responses = await Promise.all(Array.from({ length: 200 }, (_, id) => send(id + 4)))
-    expect(new Set(responses.map(({ status, headers }) => `${status} ${headers.get('ratelimit-policy')}`))).toEqual(
+    for (const id of [0, 1]) await send(id)
+    const inject = (id: number) =>
+      server.fastify.inject({ method: 'POST', url: '/commands/echo.any', body: {}, headers: { 'idempotency-key': `flood-${id}` } })
+    const responses = await Promise.all(Array.from({ length: 1_250 }, (_, id) => inject(id)))
+    expect(new Set(responses.map(({ statusCode, headers }) => `${statusCode} ${headers['ratelimit-policy']}`))).toEqual(
       new Set(['429 "tenant";q=2;w=3600']),
     )
-    expect(admissionEvents.length).toBeLessThan(10)
+    const order: number[] = []
+    await Promise.all([post(`${url}/commands/echo.any`, '{'), send(0)].map(async (response) => order.push((await response).status)))
+    expect(order).toEqual([200, 400])
     const { text } = await call(`${url}/metrics`)
-    expect(text).toContain(`headrace_http_refusals_total{command="echo.any",answer="rate-limited"} ${200 - admissionEvents.length}`)
+    expect(text).toMatch(/headrace_http_refusals_total{command="echo.any",answer="rate-limited"} [1-9]/)
   })
 
   test('gets the stored outcome of a command that it resends, alone or in a bulk request', async () => {
@@ -63,24 +65,4 @@ describe('a tenant that exceeds its rate limit', () => {
       .map((line) => JSON.parse(line) as object)
     expect(lines).toMatchObject([{ status: 'committed' }, { status: 'committed' }, { code: 'rate-limited', status: 429, line: 3 }])
   })
-})
-
-test("after an overload, invalid requests get their own error and do not use up the edge's throttle credit", async () => {
-  // Freeze the clock, so that the edge's throttle does not regain credit over time.
-  vi.useFakeTimers({ toFake: ['performance'] })
-  afterTest(() => vi.useRealTimers())
-  const { url, gates } = await startShop({ app: { inFlightMax: 1 } })
-  const send = async (body: string, id?: string) => {
-    const { json } = await post(`${url}/commands/gate.pass`, body, id === undefined ? {} : { 'idempotency-key': id })
-    return json['code'] ?? json['status']
-  }
-  const valid = '{"gate":"g"}'
-  const first = send(valid, 'first')
-  await gates.reached('g')
-  expect(await send(valid, 'refused')).toBe('overloaded')
-  gates.open('g')
-  await first
-  const invalid = async () => [await send(valid), await send(valid, 'a b'), await send('{', 'x'), await send('{}', 'x')]
-  for (const _ of [1, 2]) expect(await invalid()).toEqual(['id-missing', 'id-invalid', 'body-not-json', 'input-invalid'])
-  expect(await send(valid, 'last')).toBe('committed')
 })

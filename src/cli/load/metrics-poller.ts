@@ -127,7 +127,7 @@ export function parseNodeSample(text: string, at: number): NodeSample | null {
     lanes: Math.max(1, sumOf(samples, 'headrace_partition_owner')),
     batchCommandsMax,
     admitted: sumOf(samples, 'headrace_admissions_total', ({ answer }) => answer === 'taken'),
-    refused: refusedIn('headrace_admissions_total') + refusedIn('headrace_http_refusals_total'),
+    refused: refusedIn('headrace_admissions_total'),
     commands: sumOf(samples, 'headrace_command_duration_seconds_count'),
     commandMs: sumOf(samples, 'headrace_command_duration_seconds_sum') * 1_000,
     batches: sumOf(samples, 'headrace_batch_size_commands_count'),

@@ -3,13 +3,13 @@
  * outcome, or with 202 once the command is persisted and would survive a crash.
  *
  * The stored outcome is sent byte for byte, so a request that repeats an Idempotency-Key gets an identical body. If the
- * client disconnects, the edge stops waiting and the client no longer counts as a waiting caller. The command is still
- * processed, and its outcome can be fetched later.
+ * client disconnects, its request leaves the waiting room. A command that was already accepted is still processed, and
+ * its outcome can be fetched later.
  *
  * Every write passes through this code, so it is minimal: a request needs one callback object and no promise.
  */
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
-import type { Caller, CommandAddress, Sender, Settled, Taken } from '../../link/contract.ts'
+import { type Caller, type CommandAddress, leave, type Sender, type Settled, type Taken } from '../../link/contract.ts'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseTraceparent } from '../../std/net/traceparent.ts'
@@ -21,7 +21,7 @@ import type { NamedRequest, Reply } from './request-reply-types.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
 import { BulkBody } from '../bulk/request-body.ts'
 import { resolvePrefix } from './prefix.ts'
-import { reportProblem, sendProblem } from './problem-document.ts'
+import { limitCodes, reportProblem, sendOrHoldProblem } from './problem-document.ts'
 
 /** The error codes with which a healthy node refuses commands. They are not counted as command failures. */
 const expectedRefusalCodes: ReadonlySet<string> = new Set(['overloaded', 'queue-full', 'queue-slow', 'key-blocked', 'stopping'])
@@ -53,13 +53,6 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   const input = bodyText(body as Buffer, edge.jsonDepthMax)
   const { tenant, caller } = sender
   const prompt = preference.waitMs > 0
-  // Check the throttle last. A request that passes uses up one of the limited number of commands that the edge may forward. Apart
-  // from a slow refill over time, only the owner's response restores that allowance.
-  const refusal = prompt ? edge.throttle.checkRefusal(command, tenant) : null
-  if (refusal !== null) {
-    sendProblem(reply, refusal.problem, refusal.text)
-    return
-  }
   const responder = new CommandResponder(edge, reply, { command, tenant, id }, preference)
   const traceparent = parseTraceparent(headers['traceparent'])
   const message = { command, id, tenant, caller, input, traceparent, patient: false, prompt, again: false, suspect: false }
@@ -98,7 +91,8 @@ class CommandResponder implements Caller {
   #waitFor(handle: Taken, leftMs: number, endsAt?: number): void {
     this.#timer = setTimeout(
       () => {
-        if (leftMs <= connectedCheckMs || this.#reply.request.raw.socket?.destroyed === true) return this.#persist(handle)
+        if (this.#reply.request.raw.socket?.destroyed === true) return leave(handle)
+        if (leftMs <= connectedCheckMs) return this.#persist(handle)
         const now = performance.now()
         const end = endsAt ?? now + leftMs - connectedCheckMs
         this.#waitFor(handle, Math.max(1, Math.ceil(end - now)), end)
@@ -126,20 +120,22 @@ class CommandResponder implements Caller {
   }
 
   refused(error: HeadraceError): void {
-    if (!this.#beginResponse(error)) return
+    if (!this.#beginResponse()) return
     const problem = reportProblem(error, this.#edge.log, 'a command failed', { command: this.#address.command })
     if (problem.status >= 500 && !expectedRefusalCodes.has(error.code)) this.#edge.recordCommandFailure()
-    sendProblem(this.#reply, problem)
+    const isHeldBack = sendOrHoldProblem(this.#reply, problem)
+    // A refusal for too many lookups may name any command, even one that does not exist.
+    if (isHeldBack && limitCodes.has(error.code) && error.details?.['of'] !== 'lookups')
+      this.#edge.heldRefusals.add(1, this.#address.command, error.code)
   }
 
   /** Returns false if the client has already received a response, which means that the owner's reply came too late. */
-  #beginResponse(error: HeadraceError | null = null): boolean {
+  #beginResponse(): boolean {
     if (this.#hasResponded) return false
     this.#hasResponded = true
     clearTimeout(this.#timer)
     this.#cancelPersistTimeout?.()
-    const { applied, waitMs } = this.#preference
-    if (waitMs > 0) this.#edge.throttle.recordResult(this.#address.command, this.#address.tenant, error)
+    const { applied } = this.#preference
     if (applied !== undefined) this.#reply.header('preference-applied', applied)
     return true
   }

@@ -47,18 +47,11 @@ describe('the expected wait', () => {
     expect(load.expectedWaitMs).toBeCloseTo(50)
   })
 
-  it('is a moving average in which the newest batch has a weight of one fifth', () => {
+  it('is the average of the last eight batches without the two slowest', () => {
     const load = admissionOf()
-    load.recordBatch(100, 100)
     load.inHome = 1_000
-    load.ready = 0
-    expect(load.expectedWaitMs).toBeCloseTo(1_000)
-    load.recordBatch(100, 600)
-    load.ready = 0
+    for (const ms of [1, 800, 100, 200, 300, 900, 100, 200, 300]) load.recordBatch(100, ms)
     expect(load.expectedWaitMs).toBeCloseTo(2_000)
-    for (let batch = 0; batch < 60; batch++) load.recordBatch(100, 600)
-    load.ready = 0
-    expect(load.expectedWaitMs).toBeCloseTo(6_000, 0)
   })
 
   it.each([1, 100])('ignores a stall in a batch of size %i, unless stalls are frequent', (commands) => {
@@ -69,8 +62,7 @@ describe('the expected wait', () => {
       load.recordBatch(commands, 9_000)
     }
     expect(load.expectedWaitMs).toBeCloseTo(100)
-    load.recordBatch(commands, 10)
-    load.recordBatch(commands, 9_000)
+    for (const ms of [10, 9_000, 10, 9_000]) load.recordBatch(commands, ms)
     expect(load.expectedWaitMs).toBeGreaterThan(10_000)
   })
 

@@ -5,7 +5,7 @@
 import { type Limits, limitTable } from '../../app/options.ts'
 import type { DeadLetter, HomeCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { isStall, type TimedBatch } from './stall-grace-period.ts'
+import { ThroughputEstimator } from './throughput-estimator.ts'
 
 /** The minimum and maximum retry delay that is suggested to a refused caller, in milliseconds. */
 const retryAfterMinMs = 1_000
@@ -14,10 +14,12 @@ const retryAfterMaxMs = 60_000
 /** Holds all counters of waiting work, and checks them against the app's limits. */
 export class AdmissionControl {
   readonly #limits: Limits
-  readonly #throughput: ThroughputEstimator
+  readonly throughput: ThroughputEstimator
   /** The number of callers that are waiting for a response to a command. */
   callers = 0
-  /** The number of commands that are in memory and are not persisted in home. */
+  /** The number of requests in the waiting room. */
+  inRoom = 0
+  /** The number of accepted commands that are in memory and are not persisted in home. */
   ready = 0
   /** The number of commands that are persisted in home, including parked commands. */
   inHome: number
@@ -45,7 +47,7 @@ export class AdmissionControl {
 
   constructor(limits: Limits, counts: HomeCounts) {
     this.#limits = limits
-    this.#throughput = new ThroughputEstimator(limits)
+    this.throughput = new ThroughputEstimator(limits.batchCommandsMax)
     this.inHome = counts.waiting
     this.bytesInHome = counts.waitingBytes
     this.parked = counts.parked
@@ -61,10 +63,10 @@ export class AdmissionControl {
 
   /** The expected wait of a new command, in milliseconds. Parked commands are not counted, because they do not delay other commands. */
   get expectedWaitMs(): number {
-    return this.#throughput.estimateMs(this.commandsAhead)
+    return this.throughput.estimateMs(this.commandsAhead + this.inRoom)
   }
 
-  /** The number of commands that are queued ahead of a new command. */
+  /** The number of accepted commands that are queued ahead of a new command. */
   get commandsAhead(): number {
     return Math.max(0, this.inHome - this.parked) + this.inQueue + this.ready
   }
@@ -82,7 +84,7 @@ export class AdmissionControl {
 
   recordBatch(commands: number, ms: number): void {
     this.decided += commands
-    if (commands > 0) this.#throughput.recordBatch(commands, ms)
+    if (commands > 0) this.throughput.recordBatch(commands, ms)
   }
 
   /**
@@ -162,55 +164,4 @@ export class AdmissionControl {
     this.inHome += commands
     this.bytesInHome += commands * bytes
   }
-}
-
-/** The weight of the newest batch in the moving averages. */
-const newestWeight = 0.2
-/** A stalled (unusually slow) batch is ignored in the throughput estimate, unless another stall occurred within this many batches. */
-const stallsApartMin = 5
-
-/** Estimates the throughput from the durations of recent batches. */
-class ThroughputEstimator {
-  readonly #batchCommandsMax: number
-  /** The average duration of a batch of any size, in milliseconds. Null until the first batch. */
-  #batchMs: number | null = null
-  /** The average time per command in batches that were at least half full, in milliseconds. Null until the first such batch. */
-  #commandMs: number | null = null
-  /** The last batch that was included in the average durations per batch and per command. */
-  #lastBatch: TimedBatch | null = null
-  #batchesSinceStall = stallsApartMin
-
-  constructor({ batchCommandsMax }: Pick<Limits, 'batchCommandsMax'>) {
-    this.#batchCommandsMax = batchCommandsMax
-  }
-
-  /** Records a batch that took `ms` milliseconds from begin to commit. */
-  recordBatch(commands: number, ms: number): void {
-    const isStalled = this.#lastBatch !== null && isStall({ commands, ms }, this.#lastBatch)
-    const isRare = this.#batchesSinceStall >= stallsApartMin
-    this.#batchesSinceStall = isStalled ? 0 : this.#batchesSinceStall + 1
-    if (isStalled && isRare) return
-    this.#lastBatch = { commands, ms }
-    if (commands * 2 >= this.#batchCommandsMax) {
-      // A database server that has just stalled may stall again. Seed the average time per command from the earlier batches, so
-      // that a stalled batch does not determine the estimate alone.
-      if (!isRare) this.#commandMs ??= this.estimateMs(1) / this.#batchCommandsMax
-      this.#commandMs = movingAverage(this.#commandMs, ms / commands)
-    }
-    this.#batchMs = movingAverage(this.#batchMs, ms)
-  }
-
-  /**
-   * Estimates how long it takes to apply this many commands, in milliseconds. A batch costs nearly the same for one
-   * command as for a hundred, so the rate of small batches does not predict the rate of full batches. Until a batch
-   * that is at least half full has been measured, a full batch is assumed to take as long as the measured batches.
-   */
-  estimateMs(commands: number): number {
-    if (this.#commandMs !== null) return commands * this.#commandMs
-    return Math.ceil(commands / this.#batchCommandsMax) * (this.#batchMs ?? 0)
-  }
-}
-
-function movingAverage(average: number | null, newest: number): number {
-  return average === null ? newest : average * (1 - newestWeight) + newest * newestWeight
 }

@@ -3,10 +3,12 @@
  * of arrival, so that lines with the same key keep their order.
  */
 import { Deque } from '../../std/collections/deque.ts'
-import type { HeadraceError } from '../../std/errors/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 
 /** The maximum number of commands in this queue. Edges normally enforce their own lower limits first. */
 const commandsMax = 1_000_000
+
+export const bulkQueueFullError = new HeadraceError('queue-slow', undefined, { retryAfterMs: 1_000 })
 
 /** Returns true if a refusal applies only to this command, and not to the commands queued behind it. */
 export const isCommandSpecific = ({ code }: HeadraceError): boolean => code === 'key-blocked'

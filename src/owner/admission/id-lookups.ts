@@ -1,11 +1,11 @@
 /**
- * Looks up the ids of commands that are about to be refused, because such a command may be a resend of a command that
- * was already accepted.
+ * Looks up command ids: for callers that ask for an outcome, and for commands that are about to be refused, because such
+ * a command may be a resend of a command that was already accepted.
  *
- * Any client can cause refusals at any rate, so these lookups must stay cheap:
+ * Any client can cause these lookups at any rate, so they must stay cheap:
  * - Lookups are batched into rounds. A round scans the commands in memory once, and reads home at most twice. Home
  *   recognizes a new id by its fingerprint, without reading an outcome.
- * - Only one round runs at a time, and rounds use at most a quarter of the elapsed time.
+ * - Only one round runs at a time. While commands are waiting, rounds use at most a quarter of the elapsed time.
  */
 import type { Home, StoredOutcome } from '../../home/contract.ts'
 import type { CommandMessage } from '../../link/contract.ts'
@@ -31,12 +31,11 @@ const backlogIdsMax = 10_000
  */
 const chargeFactor = 4
 /**
- * Id lookups for commands that are about to be refused may use only a share of the owner's time. They run without a
- * pause until they have exceeded that budget by this many milliseconds.
+ * Lookups run without a pause until they have exceeded that budget by this many milliseconds.
  */
 const burstMs = 50
 /**
- * The maximum pause between two rounds of looking up the ids of refused commands, in milliseconds. Without this limit,
+ * The maximum pause between two rounds of lookups, in milliseconds. Without this limit,
  * a round that waited seconds for home would cause a very long pause.
  */
 const pauseMsMax = 250
@@ -54,7 +53,7 @@ export type IdLookupResult =
 
 export interface IdLookupsDependencies {
   readonly home: Pick<Home, 'waitingAmong' | 'outcomes'>
-  readonly backlog: Pick<Backlog, 'commandLists' | 'callers'>
+  readonly backlog: Pick<Backlog, 'commandLists' | 'callers' | 'isIdle'>
   /** Aborts when the owner stops, which cancels all pauses between lookups. */
   readonly stopped: AbortSignal
 }
@@ -115,6 +114,7 @@ export class IdLookups {
   }
 
   async #runRound(): Promise<void> {
+    if (this.#dependencies.backlog.isIdle) this.#paidAt = 0
     const pauseMs = this.#paidAt - burstMs - performance.now()
     if (pauseMs > 0) await pause(pauseMs, this.#dependencies.stopped)
     const results = new Map<string, Deferred<IdLookupResult>>()

@@ -3,7 +3,6 @@
  * it as a new command.
  */
 import { join } from 'node:path'
-import { Registry } from 'prom-client'
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import {
@@ -18,7 +17,6 @@ import {
   sendCommand,
   temporaryFolder,
 } from '../../../test/support/apps.ts'
-import { Throttle } from '../../edge/admission/throttle.ts'
 import { sqliteQueue } from '../../entries/sqlite.ts'
 import { SqliteHome } from '../../home/sqlite/home.ts'
 import { type AppOptions, accept, command, defineApp, HeadraceError, type Rates } from '../../index.ts'
@@ -273,18 +271,14 @@ describe('with a command queue', () => {
   })
 })
 
-it('invalid bulk lines do not count toward the lookup limit, and that limit never throttles valid commands', async () => {
+it('invalid bulk lines do not count toward the lookup limit, and that limit never refuses valid commands', async () => {
   const n = createNotesApp({ inFlightMax: 1_000 })
   await startForTest(n.app)
-  const throttle = new Throttle(new Registry())
   const codes: string[] = []
-  const refused = (error: HeadraceError): void => {
-    codes.push(error.code)
-    throttle.recordResult('note.run', 'default', error)
-  }
+  const refused = (error: HeadraceError): void => void codes.push(error.code)
   const message = { command: 'note.run', tenant: 'default', caller: '', input: '{}', prompt: false, again: false, suspect: false }
   for (let id = 0; id <= 2_000; id++)
     n.app.link.take({ ...message, id: String(id), patient: id < 1_000 }, { settled: () => {}, kept: () => {}, refused })
   expect(codes).toEqual(['overloaded'])
-  expect(Array.from({ length: 200 }, () => throttle.checkRefusal('note.run', 'default')).filter(Boolean)).toEqual([])
+  expect(await n.app.submit(n.run, { key: 'a', value: 1 })).toMatchObject({ status: 'committed' })
 })

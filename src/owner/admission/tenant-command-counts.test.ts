@@ -7,11 +7,11 @@ test('reports the busiest tenant among many quiet tenants, with its overload and
     counts.recordAdmitted(`quiet-${number}`)
     if (number % 10 === 0) counts.recordAdmitted('greedy')
   }
-  counts.recordRefused('greedy', 'queue-slow', true)
+  counts.recordRefused('greedy', 'queue-slow')
   counts.recordRefused('greedy', 'rate-limited')
   counts.recordRefused('greedy', 'input-invalid')
 
-  expect(counts.read(1)).toMatchObject({ refused: 2, limited: 1, greediest: [{ tenant: 'greedy', taken: 499, refused: 2 }] })
+  expect(counts.read(1)).toMatchObject({ refused: 2, limited: 1, greediest: [{ tenant: 'greedy', taken: 500, refused: 2 }] })
   expect(counts.read(10_000).greediest.length).toBeLessThanOrEqual(1_000)
 })
 

@@ -1,9 +1,6 @@
 /**
  * Counts the recent commands of each tenant, and how many of them were refused because of an overload or a rate limit.
  * The number of tenants is unbounded, so only the busiest tenants are tracked.
- *
- * During a flood, the edges refuse most requests without contacting the owner (`edge/admission/throttle.ts`). The owner
- * still receives some requests from each throttled tenant, but it counts fewer refusals than the clients see.
  */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 
@@ -59,15 +56,10 @@ export class TenantCounts {
     this.#countOf(tenant).taken += 1
   }
 
-  /**
-   * Counts a refusal that was caused by an overload or a rate limit. `wasAdmitted` is true if the command had already
-   * been counted as admitted.
-   */
-  recordRefused(tenant: string, code: ErrorCode, wasAdmitted = false): void {
+  /** Counts a refusal that was caused by an overload or a rate limit. */
+  recordRefused(tenant: string, code: ErrorCode): void {
     if (!overloadCodes.has(code)) return
-    const count = this.#countOf(tenant)
-    if (wasAdmitted && count.taken > 0) count.taken -= 1
-    count.refused += 1
+    this.#countOf(tenant).refused += 1
     this.#window.refused += 1
     if (code === 'rate-limited') this.#window.limited += 1
   }

@@ -12,7 +12,7 @@
  * A refusal that is not retryable is reported only after a lookup of the id. A retryable refusal says nothing about
  * earlier attempts, so it may be reported without a lookup.
  */
-import type { Caller, CommandAddress, CommandMessage, Taken } from '../../link/contract.ts'
+import { type Caller, type CommandAddress, type CommandMessage, leave, type Taken } from '../../link/contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -52,6 +52,7 @@ export interface ValidationQueueDependencies {
 export class IncomingCommand extends Waiter implements Taken {
   readonly message: CommandMessage
   #persistRequested = false
+  #hasLeft = false
   #delegate: Taken | null = null
 
   constructor(message: CommandMessage, caller: Caller) {
@@ -68,13 +69,20 @@ export class IncomingCommand extends Waiter implements Taken {
     this.#delegate?.keep()
   }
 
+  leave(): void {
+    this.#persistRequested = true
+    this.#hasLeft = true
+    if (this.#delegate !== null) leave(this.#delegate)
+  }
+
   /**
-   * Makes `handle` responsible for the command. If the caller asks for the command to be persisted (`keep`), that
-   * request is passed on to `handle`. A request that was already made is passed on immediately.
+   * Makes `handle` responsible for the command. Calls of `keep` and `leave` are passed on to `handle`, including a call
+   * that was already made.
    */
   delegateTo(handle: Taken): void {
     this.#delegate = handle
-    if (this.#persistRequested) handle.keep()
+    if (this.#hasLeft) leave(handle)
+    else if (this.#persistRequested) handle.keep()
   }
 }
 

@@ -16,9 +16,9 @@ import { nextAppend, Backlog } from './backlog.ts'
 
 const definition = { name: 'thing.do', options: {} } as AnyCommand
 
-function createBacklog(options: Partial<Limits> = {}, tookOver = false) {
+function createBacklog(options: Partial<Limits> = {}) {
   const limits = resolveOptions(options, {})
-  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [], tookOver })
+  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
   const received: string[] = []
   const add = (id: string, changes: Partial<CommandMessage> = {}): Taken => {
     const entry = entryFor(0, { callerId: id })
@@ -145,10 +145,10 @@ it('tracks the id of a command until home has persisted the command', () => {
   const id = 'thing.do/default/a'
   add('a').keep()
   const persisting = backlog.takeToPersist()
-  expect(backlog.has(id)).toBe(true)
+  expect(backlog.entriesInMemory(() => true)[0]?.id).toBe(id)
   backlog.persisted(persisting, [], new Map())
   expect(received).toEqual(['a kept'])
-  expect(backlog.has(id)).toBe(false)
+  expect(backlog.entriesInMemory(() => true)).toEqual([])
 })
 
 it('limits the number of commands in an append, but includes at least one command of any size', () => {
@@ -201,19 +201,4 @@ it('reports outcome-unknown for a resent command when the storage is unavailable
   add('c', { again: true })
   backlog.close(lost)
   expect(received).toEqual(['a outcome-unknown', 'b engine-unavailable', 'c storage-failed'])
-})
-
-it.each([
-  ['the first owner', false, 200],
-  ['an owner that took over and receives all requests that waited for an owner', true, 10_000],
-])('%s sheds load only after the overload has lasted long enough', (_, tookOver, afterMs) => {
-  vi.useFakeTimers({ toFake: ['performance'] })
-  onTestFinished(() => void vi.useRealTimers())
-  const startedAt = performance.now()
-  const { backlog, add } = createBacklog({ batchCommandsMax: 2 }, tookOver)
-  for (let id = 0; backlog.selectToShed().length === 0; id++) {
-    add(`id-${id}`, { prompt: true })
-    vi.advanceTimersByTime(50)
-  }
-  expect(Math.abs(performance.now() - startedAt - afterMs)).toBeLessThanOrEqual(100)
 })

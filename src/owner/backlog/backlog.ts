@@ -2,6 +2,9 @@
  * The backlog: every command that has been accepted and has no outcome yet, in order. Only this object changes the
  * state of a command.
  *
+ * A request that does not fit into the next batch first waits in `admission/waiting-room.ts`. It is accepted, and gets
+ * its position, when it leaves the room.
+ *
  * A command normally goes straight from memory to its batch, and is first written to disk by the commit of that batch.
  * A command is persisted in home earlier if it does not fit in memory, or if its caller is to get a 202 response.
  * Commands are applied in order of position. So while home has commands that have not been read back into memory, all
@@ -16,15 +19,15 @@ import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, Entry, HomeCounts, KnownId, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
-import type { HeadraceError } from '../../std/errors/errors.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { AdmissionControl } from '../admission/admission-control.ts'
 import { type BatchResult, outcomesAwaitingVisibility } from '../batch/batch.ts'
 import { type BlockedKeyInfo, BlockedKeys, chooseParked, type DueKeys, type KeyState } from './blocked-keys.ts'
 import { type PendingReply, Callers } from './waiting-callers.ts'
-import { type Command, CommandState, entryOf } from '../command.ts'
-import { LoadShedder, overloadError } from '../admission/load-shedder.ts'
-import { BulkQueue, isCommandSpecific } from '../admission/bulk-queue.ts'
+import { type CallerRequests, type Command, CommandState, entryOf } from '../command.ts'
+import { WaitingRoom } from '../admission/waiting-room.ts'
+import { BulkQueue, bulkQueueFullError, isCommandSpecific } from '../admission/bulk-queue.ts'
 import { idReusedError } from '../outcome.ts'
 import { ReadyQueue, type ReadRange } from './ready-queue.ts'
 
@@ -35,11 +38,6 @@ export interface BacklogOptions {
   readonly partition?: Pick<Partition, 'index' | 'count'> | undefined
   readonly counts: HomeCounts
   readonly blocked: readonly BlockedKey[]
-  /**
-   * True if this owner had a predecessor on its node, or if there are other nodes. In both cases, callers may have been
-   * waiting for this owner to start.
-   */
-  readonly tookOver?: boolean
 }
 
 /**
@@ -47,6 +45,8 @@ export interface BacklogOptions {
  * faster than it can be applied.
  */
 const appendCommandsMax = 2_048
+
+const callerLeftError = new HeadraceError('wait-aborted', 'The caller left before the command was accepted.')
 
 /**
  * Returns as many of the first commands as fit into one append to home, and at least one. The size is limited because a
@@ -67,7 +67,7 @@ export class Backlog {
   readonly #limits: Limits
   readonly #commands: ReadonlyMap<string, AnyCommand>
   readonly #bulkQueue: BulkQueue<CommandState>
-  readonly #loadShedder: LoadShedder
+  readonly #room: WaitingRoom
   readonly #ready: ReadyQueue
   readonly #blockedKeys: BlockedKeys
   /** The commands that are waiting to be persisted in home. */
@@ -93,12 +93,12 @@ export class Backlog {
   #hasUnread: boolean
   #wake: (() => void) | null = null
 
-  constructor({ limits, commands, firstPosition, partition, counts, blocked, tookOver = false }: BacklogOptions) {
+  constructor({ limits, commands, firstPosition, partition, counts, blocked }: BacklogOptions) {
     this.#limits = limits
     this.#commands = commands
-    this.#loadShedder = new LoadShedder(tookOver)
     this.#ready = new ReadyQueue(limits)
     this.admission = new AdmissionControl(limits, counts)
+    this.#room = new WaitingRoom(limits, this.admission)
     this.#bulkQueue = new BulkQueue(limits.expectedWaitMsMax)
     this.callers = new Callers(this.admission)
     // A partition uses only the positions that leave its index when divided by the count. So positions are unique in the app.
@@ -115,35 +115,29 @@ export class Backlog {
     return this.position
   }
 
-  /**
-   * Returns true if a command with this id is waiting in memory or is being applied. Commands that are stored in home
-   * must be looked up there.
-   */
-  has(id: string): boolean {
-    // First look the id up among the waiting callers, which are indexed by id. Scan the commands in memory only if the id is not
-    // found there.
-    return this.isAwaited(id) || this.entriesInMemory((entry) => entry.id === id).length > 0
-  }
-
-  /** Returns the unfinished commands in memory that home does not store, and that pass the test. */
+  /** Returns the accepted and unfinished commands in memory that home does not store, and that pass the test. */
   entriesInMemory(test: (entry: Entry) => boolean): Entry[] {
     const found: Entry[] = []
     for (const commands of this.commandLists)
-      for (const { entry, stage, inHome } of commands) if (!inHome && stage !== 'over' && test(entry)) found.push(entry)
+      for (const { entry, stage, inHome } of commands) if (!inHome && stage !== 'over' && stage !== 'room' && test(entry)) found.push(entry)
     return found
   }
 
   /**
    * Returns true if a caller is waiting for the command with this id. Checks the queue of commands from bulk requests,
-   * and the index of waiting callers by command id. Unlike `has`, it does not scan the commands in memory.
+   * and the index of waiting callers by command id. It does not scan the commands in memory.
    */
   isAwaited(id: string): boolean {
     return this.callers.has(id) || this.#bulkQueue.has(id)
   }
 
-  /** The lists that hold the admitted commands in memory. A command may appear twice, and some of the commands have already finished. */
+  /** The lists that hold the commands in memory. A command may appear twice, and some of the commands have already finished. */
   get commandLists(): readonly Iterable<CommandState>[] {
-    return [this.#batch, this.#persisting, this.#ready, this.#toPersist]
+    return [this.#batch, this.#persisting, this.#ready, this.#toPersist, this.#room]
+  }
+
+  get room(): Pick<WaitingRoom, 'size' | 'oldestMs'> {
+    return this.#room
   }
 
   /** True if home may store commands that are ready to be applied and are not in memory. */
@@ -194,20 +188,15 @@ export class Backlog {
     // queue in which the commands of bulk requests wait for capacity, because it is older than all of them.
     const refusal = again ? null : this.#refusal(checked.key, input.length)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
-    if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? overloadError
-    if (!mustQueue) this.nextPosition()
-    const command = new CommandState(
-      entryOf(checked, message, this.position),
-      checked.command,
-      checked,
-      caller,
-      'gate',
-      this.#onPersistRequest,
-    )
-    if (mustQueue) this.#bulkQueue.push(command)
-    else this.#admit(command)
+    if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
+    const entry = entryOf(checked, message, 0)
+    const mustWait = prompt && (this.#room.size > 0 || this.admission.commandsAhead >= this.#limits.batchCommandsMax)
+    const roomRefusal = mustWait && !again ? this.#room.refusal(entry, input.length, checked.command.options.priority) : null
+    if (roomRefusal !== null) throw roomRefusal
+    const command = new CommandState(entry, checked.command, checked, caller, 'gate', this.#callerRequests)
     if (again) this.callers.resent.add(command)
-    else if (prompt) this.#loadShedder.add(command)
+    if (mustQueue) this.#bulkQueue.push(command)
+    else this.#admit(command, mustWait)
     return command
   }
 
@@ -221,13 +210,14 @@ export class Backlog {
       validated,
       caller,
       'gate',
-      this.#onPersistRequest,
+      this.#callerRequests,
     )
     command.inHome = false
     command.delivered = true
-    this.#admit(command)
+    this.admission.callers += 1
+    this.#enqueue(command)
     // Setting `persistRequested` ensures that the caller is notified if the command is ever persisted in home. Set it only after
-    // `#admit` has added the command to the backlog, because `#admit` would otherwise persist the command.
+    // the command has been added to the backlog, because `#enqueue` would otherwise persist the command.
     command.persistRequested = true
   }
 
@@ -237,7 +227,7 @@ export class Backlog {
    */
   addFollowUp(entryAt: (position: number) => Entry, checked: ValidatedCommand | null, mustPersist: boolean): void {
     const entry = entryAt(this.nextPosition())
-    const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, checked, null, 'gate', this.#onPersistRequest)
+    const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, checked, null, 'gate', this.#callerRequests)
     command.inHome = false
     command.persistRequested = mustPersist
     this.#enqueue(command)
@@ -261,9 +251,42 @@ export class Backlog {
     return this.#hasUnread ? 0 : this.#ready.freeCapacity
   }
 
-  #admit(command: CommandState): void {
+  /** A command of any kind joins the waiting room if requests for its key are there, so that it does not overtake them. */
+  #admit(command: CommandState, mustWait = false): void {
+    const { key, input, suspect } = command.entry
     this.admission.callers += 1
+    if (!mustWait && !this.#room.hasKey(key)) return this.#accept(command)
+    if (suspect || !this.#room.hasCapacity(input.length)) {
+      for (const earlier of this.#room.takeKey(key)) this.#accept(earlier)
+      return this.#accept(command)
+    }
+    command.stage = 'room'
+    this.#room.add(command)
+    this.wake()
+  }
+
+  #accept(command: CommandState): void {
+    command.entry = { ...command.entry, position: this.nextPosition() }
     this.#enqueue(command)
+  }
+
+  /**
+   * Fills the next batch from the waiting room. If accepted commands already fill it, the room gets half of the owner's
+   * rate, so that a stream of commands that bypass the room cannot starve it.
+   */
+  acceptFromRoom(): void {
+    if (this.#room.size === 0) return
+    const { batchCommandsMax } = this.#limits
+    const half = Math.ceil((this.#batch.length || batchCommandsMax) / 2)
+    for (const command of this.#room.take(Math.max(half, batchCommandsMax - this.admission.commandsAhead))) this.#accept(command)
+  }
+
+  /** Refuses and returns the requests that have been in the waiting room for longer than its limit. */
+  refuseOverdue(error: HeadraceError): readonly Command[] {
+    const overdue = this.#room.takeOverdue()
+    for (const command of overdue) command.stage = 'over'
+    this.refuse(overdue, error)
+    return overdue
   }
 
   #enqueue(command: CommandState): void {
@@ -301,10 +324,8 @@ export class Backlog {
   drainBulkQueue(): void {
     const refusalOf = ({ entry }: Command): HeadraceError | null => this.#refusal(entry.key, entry.input.length)
     this.#bulkQueue.drain(refusalOf, (command, refusal) => {
-      if (refusal !== null) return this.#refuseBulkLine(command, refusal)
-      this.nextPosition()
-      command.entry = { ...command.entry, position: this.position }
-      this.#admit(command)
+      if (refusal === null) this.#admit(command)
+      else this.#refuseBulkLine(command, refusal)
     })
   }
 
@@ -317,9 +338,15 @@ export class Backlog {
     this.refuse([command], error)
   }
 
-  readonly #onPersistRequest = (command: CommandState): void => {
+  readonly #callerRequests: CallerRequests = {
+    keep: (command) => this.#onPersistRequest(command),
+    leave: (command) => (command.stage === 'room' ? this.refuse([command], callerLeftError) : command.keep()),
+  }
+
+  #onPersistRequest(command: CommandState): void {
     const { stage, inHome, caller, entry } = command
-    if (stage === 'ready' && !inHome) {
+    if (stage === 'room') this.#room.storeSoon(command)
+    else if (stage === 'ready' && !inHome) {
       this.#toPersist.push(command)
       this.wake()
     } else if (stage === 'over') {
@@ -333,7 +360,7 @@ export class Backlog {
 
   /** Resolves when there are commands to apply, to persist, or to read from home. */
   waitForWork(): Promise<void> {
-    if (this.#ready.length > 0 || this.#toPersist.length > 0 || this.hasMore) return Promise.resolve()
+    if (this.#ready.length > 0 || this.#toPersist.length > 0 || this.#room.size > 0 || this.hasMore) return Promise.resolve()
     return new Promise((resolve) => (this.#wake = resolve))
   }
 
@@ -341,20 +368,6 @@ export class Backlog {
   wake(): void {
     this.#wake?.()
     this.#wake = null
-  }
-
-  /** Returns the commands that must be refused because too many callers are waiting. */
-  selectToShed(): readonly Command[] {
-    return this.#loadShedder.selectToShed(this.admission.commandsAhead, this.#limits.batchCommandsMax)
-  }
-
-  /**
-   * Called at the end of an iteration of the owner's loop. By then, the loop has finished all work that it started
-   * since it last selected commands for load shedding (`selectToShed`). `hasFailed` is true if the last write to
-   * storage failed.
-   */
-  endIteration(hasFailed: boolean): void {
-    this.#loadShedder.endIteration(this.#batch.length, hasFailed)
   }
 
   /** Removes and returns the next commands in order, up to the limits of a batch. Returns at least one command if any is ready. */
@@ -371,7 +384,6 @@ export class Backlog {
       if (next.stage !== 'ready') continue
       bytes += size
       next.stage = 'batch'
-      this.#loadShedder.lastBatchedPosition = next.entry.position
       taken.push(next)
     }
     this.#batch = taken
@@ -415,7 +427,7 @@ export class Backlog {
   }
 
   #fromHome(entry: Entry, stage: 'ready' | 'batch'): CommandState {
-    const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, null, null, stage, this.#onPersistRequest)
+    const command = new CommandState(entry, this.#commands.get(entry.command) ?? null, null, null, stage, this.#callerRequests)
     command.parked = stage === 'batch'
     return command
   }
@@ -472,6 +484,7 @@ export class Backlog {
   refuse(commands: readonly Command[], error: HeadraceError): void {
     for (const command of commands as readonly CommandState[]) {
       if (command.stage === 'home' && !command.inHome) this.#spilling -= 1
+      if (command.stage === 'room') this.#room.delete(command)
       command.stage = 'over'
       this.callers.sendReplies([{ waiter: command, reply: this.callers.refusalFor(command, error) }])
       this.callers.refuse(command.entry.id, null, error)

@@ -140,7 +140,7 @@ it('the id of a dead letter is reported as pending during its redrive', async ()
         return redriven
       },
     },
-    backlog: { has: () => false, callers: { isHidden: () => false, closed: null } } as never,
+    backlog: { isAwaited: () => false, commandLists: [], callers: { hiddenAmong: () => new Set(), closed: null } } as never,
     validationQueue: { has: () => false },
     mayBeQueued: () => false,
     resendWindowMs: 0,
@@ -164,7 +164,7 @@ describe('an owner that does not know an id while home is unavailable', () => {
     const ids = new IdStatus({
       commands: new Map([['thing.put', { options: {} } as never]]),
       home: { waitingAmong: async () => new Map(), outcomes: async () => new Map(), redrive: async () => [] },
-      backlog: { has: () => false, isAwaited: () => false, commandLists: [], callers } as never,
+      backlog: { isAwaited: () => false, commandLists: [], callers } as never,
       validationQueue: { has: () => false },
       mayBeQueued: () => false,
       resendWindowMs,

@@ -3,7 +3,7 @@
  * Callers rely on "unknown" to submit the work again, so that status is reported only when it is certain. Every place
  * where a command can be is checked:
  *
- *   validation queue ──> command queue ──> bulk queue, memory, batch ──> home ──> outcome
+ *   validation queue ──> command queue ──> bulk queue, waiting room, memory, batch ──> home ──> outcome
  *
  * The places are checked in the order in which a command moves through them, so that a command cannot be missed by
  * moving between two checks.
@@ -92,7 +92,7 @@ export class IdStatus {
     const mayArrive = this.#dependencies.validationQueue.has(address) || this.#resendWindowLeftMs > 0
     const stored = await this.#readState(scopedIdOf(address))
     if (stored.state !== 'unknown') return stored
-    await this.#assertOwner()
+    await this.#ownerChecks.run()
     return { state: mayArrive ? 'pending' : 'unknown' }
   }
 
@@ -167,15 +167,12 @@ export class IdStatus {
     await this.#waitForReply(id, lookUp, persistRequested.signal, { isCounted: false }).catch(() => undefined)
   }
 
-  /**
-   * Finds out whether the id of a refused command is already pending or has an outcome. Unlike `#readState`, this
-   * method shares its reads of home with other lookups.
-   */
-  async #find(id: string, input: RefusedInput): Promise<IdLookupResult | { readonly state: 'perhaps-queued' }> {
+  /** Finds out whether an id is pending or has an outcome. `input` is null if the caller has only the id. */
+  async #find(id: string, input: RefusedInput | null): Promise<IdLookupResult | { readonly state: 'perhaps-queued' }> {
     const { backlog, mayBeQueued, queue } = this.#dependencies
     const { ended } = this.#redrives
     const isPerhapsQueued = mayBeQueued(id)
-    const digest = isPerhapsQueued ? input.digest : null
+    const digest = isPerhapsQueued && input !== null ? input.digest : null
     const isQueued = digest !== null && queue?.holds(id, digest) === true
     const isAwaited = backlog.isAwaited(id)
     const found = await this.#lookups.find(id)
@@ -184,6 +181,8 @@ export class IdStatus {
     if (isAwaited) return { state: 'running' }
     if (isPerhapsQueued) return { state: 'perhaps-queued' }
     if (this.#redrives.begun === ended) return found
+    // A redrive moves a command from the outcomes back to the waiting commands. The lookup checks the waiting commands first and
+    // the outcomes last, so it may have missed the command.
     await this.#redriving
     return this.#find(id, input)
   }
@@ -235,22 +234,12 @@ export class IdStatus {
   }
 
   async #readState(id: string): Promise<OutcomeState> {
-    const { home, backlog, mayBeQueued } = this.#dependencies
-    const { ended } = this.#redrives
-    const waits = mayBeQueued(id) || backlog.has(id) || (await home.waitingAmong([id])).has(id)
-    const outcome = (await home.outcomes([id])).get(id)
-    // An outcome is hidden from callers until its batch is visible in every database. Check for that last, because the command's
-    // batch may have started to commit since the first lookup.
-    if (backlog.callers.isHidden(id)) return { state: 'pending' }
-    if (outcome?.duplicates !== undefined)
+    const found = await this.#find(id, null)
+    if (found.state !== 'done') return { state: found.state === 'unknown' ? 'unknown' : 'pending' }
+    const { status, body, duplicates } = found.outcome
+    if (duplicates !== undefined)
       throw new HeadraceError('id-reused', 'Several earlier partitions have a command with this id. Resend the command to get its outcome.')
-    if (outcome !== undefined) return { state: 'done', status: outcome.status, body: outcome.body }
-    if (waits) return { state: 'pending' }
-    if (this.#redrives.begun === ended) return { state: 'unknown' }
-    // A redrive moves a command from the outcomes back to the waiting commands. The lookups check the waiting commands first and
-    // the outcomes last, so they may have missed the command.
-    await this.#redriving
-    return this.#readState(id)
+    return { state: 'done', status, body }
   }
 
   async #waitForOutcome(id: string, lookUp: StateLookup, signal: AbortSignal): Promise<Settled | null> {

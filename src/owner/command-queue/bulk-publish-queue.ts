@@ -7,8 +7,7 @@ import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { ValidatedCommand } from '../admission/validate.ts'
 import type { AdmissionControl } from '../admission/admission-control.ts'
 import { IncomingCommand, type ValidationQueue } from '../admission/validation-queue.ts'
-import { overloadError } from '../admission/load-shedder.ts'
-import { BulkQueue } from '../admission/bulk-queue.ts'
+import { bulkQueueFullError, BulkQueue } from '../admission/bulk-queue.ts'
 import type { CommandQueue } from './command-queue.ts'
 
 class BulkLine extends IncomingCommand {
@@ -42,7 +41,7 @@ export class BulkPublishQueue {
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     const mustQueue = message.patient && (!this.#bulkQueue.isEmpty || this.#admission.refusal(message.input.length) !== null)
     if (!mustQueue) return this.#queue.add(checked, message, caller)
-    if (this.#bulkQueue.isFull) throw overloadError
+    if (this.#bulkQueue.isFull) throw bulkQueueFullError
     const line = new BulkLine(checked, message, caller)
     this.#bulkQueue.push(line)
     return line

@@ -202,7 +202,8 @@ export class Outage {
     if (others.size === 0) return 'no'
     for (const commands of backlog.commandLists)
       for (const { stage, definition: commandDefinition } of commands)
-        if ((stage === 'ready' || stage === 'batch') && commandDefinition !== null && others.has(commandDefinition)) return 'yes'
+        if ((stage === 'room' || stage === 'ready' || stage === 'batch') && commandDefinition !== null && others.has(commandDefinition))
+          return 'yes'
     return backlog.hasMore || hasQueue || followUps.hasWork() ? 'perhaps' : 'no'
   }
 

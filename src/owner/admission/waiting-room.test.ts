@@ -1,0 +1,193 @@
+/** Tests the waiting room through the backlog, on a fake clock. `overload.ci.test.ts` tests it with a real app. */
+import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { entryFor } from '../../../test/support/commands.ts'
+import type { AnyCommand } from '../../app/command.ts'
+import { type Limits, resolveOptions } from '../../app/options.ts'
+import { noCounts } from '../../home/contract.ts'
+import type { CommandMessage, Taken } from '../../link/contract.ts'
+import type { Priority } from '../../queue/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Backlog } from '../backlog/backlog.ts'
+import { callerId } from '../outcome.ts'
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ['performance'] }))
+afterEach(() => void vi.useRealTimers())
+
+type Arrival = Partial<CommandMessage> & { readonly key?: string; readonly priority?: Priority }
+
+/** The next batch is already full, so every further request has to wait. A batch has four commands. */
+function crowded(options: Partial<Limits> = {}) {
+  const limits = resolveOptions({ batchCommandsMax: 4, ...options }, {})
+  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
+  const replies: string[] = []
+  const add = (id: string, { key = 'hot', priority, ...changes }: Arrival = {}): Required<Taken> => {
+    const entry = entryFor(0, { callerId: id, key })
+    const checked = { ...entry, command: { name: 'thing.do', options: { priority } } as AnyCommand, value: {}, caller: null }
+    const message = { ...entry, id, patient: false, prompt: true, again: false, suspect: false, ...changes }
+    const reply = (text: string): unknown => replies.push(`${id} ${text}`)
+    const caller = { settled: () => reply('settled'), kept: () => reply('kept'), refused: ({ code }: HeadraceError) => reply(code) }
+    return backlog.add(checked, message, caller) as Required<Taken>
+  }
+  /** Adds requests until one is refused, and returns how many have entered. */
+  const fill = (arrival: Arrival = {}): number => {
+    for (let count = 0; count < 10_000; count++) {
+      try {
+        add(`fill-${count}`, arrival)
+      } catch (error) {
+        expect(error).toMatchObject({ code: 'queue-slow', status: 503, retryAfterMs: 1_000 })
+        return count
+      }
+    }
+    return Number.POSITIVE_INFINITY
+  }
+  const nextBatch = (): string[] => {
+    backlog.acceptFromRoom()
+    return backlog.takeBatch().map(({ entry }) => callerId(entry.id))
+  }
+  const measure = (...batchesMs: number[]): void => {
+    for (const ms of batchesMs) backlog.admission.recordBatch(4, ms)
+  }
+  for (const id of 'abcd') add(id, { key: 'first' })
+  const addAll = (ids: string, arrival?: Arrival) => [...ids].map((id) => add(id, arrival))
+  /** Takes the batch that was full from the beginning. */
+  const skipFirstBatch = (): void => void backlog.takeBatch()
+  return { backlog, replies, add, addAll, fill, nextBatch, measure, skipFirstBatch }
+}
+
+describe('a request that does not fit into the next batch', () => {
+  it('has no position until its batch is formed, and is never written to home', () => {
+    const { backlog, addAll, nextBatch, skipFirstBatch } = crowded({ memoryCommandsMax: 16 })
+    addAll('efghijklmnopqrstuvwxyz')
+    expect([backlog.position, backlog.room.size, backlog.takeToPersist()]).toEqual([4, 22, []])
+    skipFirstBatch()
+    expect(nextBatch()).toEqual([...'efgh'])
+    expect([backlog.position, backlog.room.size]).toEqual([8, 18])
+  })
+
+  it.each([{ key: 'other' }, { tenant: 'other' }])('joins the next batch with %o, ahead of a crowd', (arrival) => {
+    const { add, addAll, nextBatch, skipFirstBatch } = crowded()
+    addAll('efghijklmnop')
+    add('bystander', arrival)
+    skipFirstBatch()
+    expect(nextBatch()).toContain('bystander')
+  })
+
+  it('is dropped if its caller leaves, while an accepted command is stored', () => {
+    const { backlog, replies, addAll, nextBatch, skipFirstBatch } = crowded()
+    const [e, f] = addAll('efg')
+    f?.leave()
+    skipFirstBatch()
+    backlog.acceptFromRoom()
+    e?.leave()
+    expect(backlog.takeToPersist().map(({ entry }) => callerId(entry.id))).toEqual(['e'])
+    expect(nextBatch()).toEqual(['e', 'g'])
+    expect([replies, backlog.admission.callers]).toEqual([['f wait-aborted'], 6])
+  })
+
+  it('gets one reply when the backlog closes', () => {
+    const { backlog, replies, add } = crowded()
+    const taken = add('e')
+    backlog.close(new HeadraceError('stopping'))
+    taken.leave()
+    taken.keep()
+    expect([replies.slice(4), backlog.room.size, backlog.admission.callers]).toEqual([['e stopping'], 0, 0])
+  })
+
+  it('is not starved by commands that bypass the room', () => {
+    const { add, addAll, nextBatch } = crowded()
+    add('waiting')
+    addAll('efgh', { key: 'bulk', prompt: false })
+    expect([nextBatch(), nextBatch(), nextBatch()].flat()).toContain('waiting')
+  })
+
+  it('gets half of each batch once it is overdue', () => {
+    const { add, addAll, nextBatch, skipFirstBatch } = crowded()
+    addAll('efgh')
+    vi.advanceTimersByTime(5_001)
+    for (const key of 'stuvwxyz') add(key, { key })
+    skipFirstBatch()
+    const batch = nextBatch()
+    expect(batch.slice(0, 2)).toEqual(['e', 'f'])
+    expect(batch.slice(2).every((id) => id >= 's')).toBe(true)
+  })
+})
+
+describe('a later command of the same key does not overtake', () => {
+  it.each<[string, Arrival]>([
+    ['that only needs to be stored', { prompt: false }],
+    ['of another tenant that only needs to be stored', { prompt: false, tenant: 'other' }],
+    ['of a bulk request', { prompt: false, patient: true }],
+    ['that is resent to a new owner', { again: true }],
+    ['that does not fit into the room', { prompt: false, input: `"${'x'.repeat(1_021)}"` }],
+  ])('if it is one %s', (_, arrival) => {
+    const { backlog, add, skipFirstBatch } = crowded({ memoryBytesMax: 1_024 })
+    add('earlier')
+    add('later', arrival).keep()
+    skipFirstBatch()
+    backlog.acceptFromRoom()
+    expect(backlog.takeToPersist().map(({ entry }) => [callerId(entry.id), entry.position])).toEqual([
+      ['earlier', 5],
+      ['later', 6],
+    ])
+  })
+
+  it('if it has waited a second to be stored, and takes only the earlier requests of its key along', () => {
+    const { backlog, add, addAll } = crowded()
+    addAll('efghijkl')
+    add('stored', { prompt: false }).keep()
+    addAll('xyz')
+    const toPersist = (): string[] => {
+      backlog.acceptFromRoom()
+      return backlog.takeToPersist().map(({ entry }) => callerId(entry.id))
+    }
+    expect(toPersist()).toEqual([])
+    vi.advanceTimersByTime(1_000)
+    expect(toPersist()).toEqual([...'efghijkl', 'stored'])
+    expect(backlog.room.size).toBe(3)
+  })
+})
+
+describe('a request is refused at its arrival', () => {
+  it.each<[Priority, number]>([
+    ['low', 97],
+    ['normal', 197],
+    ['high', 397],
+  ])('if it would wait too long for priority %s', (priority, expected) => {
+    const { fill, measure, replies } = crowded()
+    measure(100, 100, 100)
+    expect([fill({ priority }), replies]).toEqual([expected, []])
+  })
+
+  it('earlier if waitingRoomMsMax is lower', () => {
+    const { fill, measure } = crowded({ waitingRoomMsMax: 200 })
+    measure(100, 100, 100)
+    expect(fill()).toBe(5)
+  })
+
+  it.each([[[]], [[9_000]], [[9_000, 9_000]], [[9_000, 9_000, 1]], [[1, 1, 1, 9_000]]])(
+    'but not because of batches of %j ms',
+    (batchesMs) => {
+      const { fill, measure } = crowded({ expectedWaitMsMax: 86_400_000 })
+      measure(...batchesMs)
+      expect(fill()).toBe(Number.POSITIVE_INFINITY)
+    },
+  )
+
+  it.each<[string, Partial<Limits>, number]>([
+    ['time', { waitingRoomMsMax: 1_000 }, 37],
+    ['inFlightMax', { inFlightMax: 100 }, 90],
+    ['memoryBytesMax', { memoryBytesMax: 2_000, waitingRoomMsMax: 60_000 }, 900],
+  ])('at the limit of %s, while other keys, other tenants and resent commands still enter', (_, limits, expected) => {
+    const { backlog, add, fill, measure } = crowded(limits)
+    measure(100, 100, 100)
+    expect(fill()).toBe(expected)
+    for (const arrival of [{ key: 'other' }, { tenant: 'other' }, { again: true }]) add('enters', arrival)
+    expect(backlog.room.size).toBe(expected + 3)
+  })
+
+  it('only beyond 15,000 waiting callers with the default limits', () => {
+    const { backlog, add } = crowded({ batchCommandsMax: 512 })
+    for (let buyer = 0; buyer < 15_000; buyer++) add(`buyer-${buyer}`, { tenant: `buyer-${buyer}` })
+    expect([backlog.admission.callers, backlog.takeToPersist()]).toEqual([15_004, []])
+  })
+})

@@ -1,0 +1,143 @@
+/**
+ * The waiting room holds the requests that do not fit into the next batch. They are not accepted yet: they have no
+ * position, they are not written to home, and they are dropped if their callers leave.
+ *
+ * A request is refused when it arrives, if it would wait longer than `waitingRoomMsMax` or if memory is nearly full.
+ * Both checks count only the requests that would be served before it (`fair-queue.ts`). So the tenant or key that has
+ * filled the room is refused, while other requests still enter.
+ *
+ * Later arrivals can make a request wait longer than was expected. A request that has waited beyond the limit is
+ * *overdue*. Overdue requests get half of each batch, oldest first.
+ */
+import { type Limits, limitTable } from '../../app/options.ts'
+import type { Priority } from '../../queue/contract.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
+import { FifoSet } from '../../std/collections/fifo-set.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import type { CommandState } from '../command.ts'
+import type { AdmissionControl } from './admission-control.ts'
+import { FairQueue, type Flow } from './fair-queue.ts'
+
+/** The multiple of `waitingRoomMsMax` that a request may wait, and the share of the room's memory that may be ahead of it. */
+const allowances: Readonly<Record<Priority, { readonly wait: number; readonly memory: number }>> = {
+  low: { wait: 0.5, memory: 0.5 },
+  normal: { wait: 1, memory: 0.9 },
+  high: { wait: 2, memory: 0.95 },
+}
+/** A caller that only needs its command stored waits for its turn for at most this long, in milliseconds. */
+const storeWaitMsMax = 1_000
+
+export class WaitingRoom implements Iterable<CommandState> {
+  readonly #limits: Pick<Limits, 'inFlightMax' | 'memoryBytesMax'>
+  readonly #waitMsMax: number
+  readonly #admission: AdmissionControl
+  readonly #queue = new FairQueue<CommandState>()
+  /** All requests, and those of each key, in order of arrival. */
+  readonly #all = new FifoSet<CommandState>()
+  readonly #byKey = new Map<string, FifoSet<CommandState>>()
+  readonly #toStore = new Set<CommandState>()
+  #bytes = 0
+  /** A crowd shares these errors, because creating an error costs more than admitting a request. */
+  readonly #tooSlow: HeadraceError
+  readonly #tooFull: HeadraceError
+
+  constructor(limits: Limits, admission: AdmissionControl) {
+    this.#limits = limits
+    this.#waitMsMax = limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default
+    this.#admission = admission
+    const refusal = (reason: string): HeadraceError =>
+      new HeadraceError('queue-slow', `${reason} Send the command again after the pause.`, { retryAfterMs: 1_000 })
+    this.#tooSlow = refusal(`The command would wait too long; waitingRoomMsMax is ${this.#waitMsMax} ms.`)
+    this.#tooFull = refusal(`The waiting room is full; inFlightMax is ${limits.inFlightMax}, memoryBytesMax ${limits.memoryBytesMax}.`)
+  }
+
+  get size(): number {
+    return this.#all.size
+  }
+
+  /** How long the oldest request has waited, in milliseconds. */
+  get oldestMs(): number {
+    const oldest = this.#all.first
+    return oldest === undefined ? 0 : performance.now() - oldest.takenAt
+  }
+
+  hasKey(key: string): boolean {
+    return this.#byKey.size > 0 && this.#byKey.has(key)
+  }
+
+  hasCapacity(bytes: number): boolean {
+    return this.#bytes + bytes <= this.#limits.memoryBytesMax
+  }
+
+  /** Returns the error with which a new request is refused, or null if it may wait. */
+  refusal(flow: Flow, bytes: number, priority: Priority = 'normal'): HeadraceError | null {
+    const { wait, memory } = allowances[priority]
+    const { inFlightMax, memoryBytesMax } = this.#limits
+    const { throughput, commandsAhead } = this.#admission
+    const ahead = this.#queue.countAhead(flow)
+    if (throughput.isKnown && throughput.estimateMs(commandsAhead + ahead) > wait * this.#waitMsMax) return this.#tooSlow
+    if (this.size === 0) return null
+    const shareOfOne = Math.max(1 / inFlightMax, this.#bytes / this.size / memoryBytesMax)
+    return ahead * shareOfOne >= memory || !this.hasCapacity(bytes) ? this.#tooFull : null
+  }
+
+  add(command: CommandState): void {
+    this.#queue.add(command)
+    this.#all.add(command)
+    entryOf(this.#byKey, command.entry.key, () => new FifoSet()).add(command)
+    if (command.persistRequested) this.storeSoon(command)
+    this.#bytes += command.entry.input.length
+    this.#admission.inRoom += 1
+  }
+
+  /** Records that the caller of a request in the room waits only until its command is stored. */
+  storeSoon(command: CommandState): void {
+    this.#toStore.add(command)
+  }
+
+  /** The request must be in the room. */
+  delete(command: CommandState): void {
+    const { key, input } = command.entry
+    const sameKey = this.#byKey.get(key) as FifoSet<CommandState>
+    sameKey.delete(command)
+    if (sameKey.size === 0) this.#byKey.delete(key)
+    this.#queue.delete(command)
+    this.#all.delete(command)
+    this.#toStore.delete(command)
+    this.#bytes -= input.length
+    this.#admission.inRoom -= 1
+  }
+
+  /** Removes and returns the next `count` requests. More are returned if further requests must be stored now. */
+  take(count: number): CommandState[] {
+    const taken = this.takeOverdue(Math.floor(count / 2))
+    while (taken.length < count && this.size > 0) taken.push(this.#remove(this.#queue.nextTurn() as CommandState))
+    const arrivedBy = performance.now() - storeWaitMsMax
+    for (const command of this.#toStore)
+      if (command.takenAt <= arrivedBy) for (const each of this.takeKey(command.entry.key, command)) taken.push(each)
+    return taken
+  }
+
+  takeOverdue(countMax = Number.POSITIVE_INFINITY): CommandState[] {
+    const taken: CommandState[] = []
+    while (taken.length < countMax && this.oldestMs > this.#waitMsMax) taken.push(this.#remove(this.#all.first as CommandState))
+    return taken
+  }
+
+  /** Removes and returns the requests for a key in order of arrival: all of them, or those up to and including `last`. */
+  takeKey(key: string, last?: CommandState): CommandState[] {
+    const taken: CommandState[] = []
+    const sameKey = this.#byKey.get(key)
+    for (let next = sameKey?.first; next !== undefined; next = next === last ? undefined : sameKey?.first) taken.push(this.#remove(next))
+    return taken
+  }
+
+  #remove(command: CommandState): CommandState {
+    this.delete(command)
+    return command
+  }
+
+  [Symbol.iterator](): Iterator<CommandState> {
+    return this.#all[Symbol.iterator]()
+  }
+}
