@@ -46,6 +46,8 @@ export interface OwnerHealthMetrics {
   readonly held: readonly { readonly database: string; readonly table: string | null; readonly ms: number }[]
   /** The age of the oldest waiting command whose key is not blocked, in milliseconds. 0 if there is no such command. */
   readonly unparkedMs: number
+  /** The number of requests in the waiting room, and how long the oldest has waited. Absent if the owner runs an earlier release. */
+  readonly room?: { readonly size: number; readonly oldestMs: number }
   /** The recent number of commands per second that were refused because the app was out of capacity. */
   readonly refusedPerSecond: number
   /** The recent number of commands per second that were refused by a rate limit. */

@@ -104,6 +104,9 @@ export interface ActivitySample {
   readonly batchSize: number | null
   /** The number of accepted commands that have no outcome, in memory, in home or in the command queue. */
   readonly backlog: number
+  /** The most callers in the waiting room, and their longest wait in milliseconds. Absent if the owner runs an earlier release. */
+  readonly roomSize?: number
+  readonly roomMs?: number
 }
 
 export interface CommandActivity {

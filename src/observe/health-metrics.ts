@@ -134,6 +134,16 @@ export function createHealthGauges(
     },
     ({ owner }) => singleSeries(owner?.unparkedMs, 1_000),
   )
+  gauge({ name: 'headrace_waiting_room_callers', help: 'Callers whose requests wait for a place in a batch.' }, ({ owner }) =>
+    singleSeries(owner?.room?.size),
+  )
+  gauge(
+    {
+      name: 'headrace_waiting_room_oldest_seconds',
+      help: 'How long the oldest request in the waiting room has waited; 0 if there is none.',
+    },
+    ({ owner }) => singleSeries(owner?.room?.oldestMs, 1_000),
+  )
   gauge({ name: 'headrace_log_behind_messages', help: 'Messages that are waiting in the log (Kafka).' }, ({ owner }) =>
     singleSeries(owner?.log?.behind),
   )

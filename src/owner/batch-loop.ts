@@ -154,7 +154,7 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { backlog, queues, followUps, fail } = this.#dependencies
+    const { backlog, queues, followUps, recorder, fail } = this.#dependencies
     const running = new Lifetime()
     this.#heartbeats.repeatDuring(running)
     try {
@@ -163,6 +163,7 @@ export class Loop {
         // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
         await new Promise(setImmediate)
         while (this.#isHeld) await pause(holdPollMs, this.#lifetime.signal)
+        recorder.samples.observeRoom(backlog.room)
         this.#refuseOverdueDuringOutage()
         backlog.acceptFromRoom()
         if (followUps.hasWork()) await this.#withFollowUps('read', () => followUps.admit())

@@ -253,8 +253,9 @@ export class Owner implements Link {
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.followUpInspection.refreshMetrics()))
     this.#lifetime.every(tickMs, 'idle', () => {
-      const { inRoom, ready, inHome, inQueue } = backlog.admission
-      recorder.samples.take(performance.now(), Date.now(), inRoom + ready + inHome + inQueue)
+      const { ready, inHome, inQueue } = backlog.admission
+      recorder.samples.observeRoom(backlog.room)
+      recorder.samples.take(performance.now(), Date.now(), ready + inHome + inQueue)
       tenants.tick()
       capacityMonitor.tick()
       this.#exhaustedLimits.poll()
@@ -361,14 +362,14 @@ export class Owner implements Link {
 
   /** The status of this owner's partition, if home is a file. On a shared home, the node adds what it knows. */
   get partitionStatus(): PartitionStatus {
-    const { inRoom, ready, inHome } = this.#backlog.admission
+    const { ready, inHome } = this.#backlog.admission
     const problem = this.readiness.reason
     return {
       isOwner: true,
       isHealthy: true,
       epoch: 0,
       problem,
-      backlog: inRoom + ready + inHome,
+      backlog: ready + inHome,
       perSecond: this.#recorder.samples.recentRate,
     }
   }
@@ -421,6 +422,7 @@ export class Owner implements Link {
     const owner = hasOwner
       ? {
           ...ownerHealthMetrics(this.stalls, this.tenants, unparkedMs),
+          room: { size: this.#backlog.room.size, oldestMs: this.#backlog.room.oldestMs },
           limits: this.#capacityMonitor.healthMetrics,
           followUps: this.followUpInspection.metrics,
           ...(log && { log: log.healthMetrics }),

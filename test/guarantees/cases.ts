@@ -166,7 +166,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
   'More commands arrive than can be written.': [
     {
       file: 'src/owner/admission/overload.ci.test.ts',
-      name: 'while commands are being shed, > acknowledged commands are written, and so are commands that a previous owner may have accepted',
+      name: 'a crowd > is served as far as it fits into five seconds, and the rest is refused before any batch',
     },
     { file: 'test/http/commands.test.ts', name: 'an overloaded node > responds with 429 and Retry-After before anything is written' },
   ],

@@ -4,7 +4,9 @@
  */
 import { gzipSync } from 'node:zlib'
 import { request } from 'node:http'
-import { describe, expect, test } from 'vitest'
+import { fastify as createFastify } from 'fastify'
+import { describe, expect, test, vi } from 'vitest'
+import { headrace } from '../../src/edge/index.ts'
 import { errorTable, HeadraceError } from '../../src/index.ts'
 import { type TestResponse, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -326,7 +328,7 @@ describe('the details of an internal error', () => {
         return { keep: () => {} }
       },
       ask: () => Promise.reject(new TypeError('secret of the house')),
-      outcome: () => Promise.reject(new TypeError('secret of the house')),
+      outcome: () => Promise.reject(new TypeError('secret of the cellar')),
     })
     const { log, lines } = memoryLog()
     const server = await serve(broken, { port: 0, logger: log })
@@ -344,5 +346,22 @@ describe('the details of an internal error', () => {
     expect(errors.map(({ fields }) => fields['instance'])).toEqual(responses.map(({ json }) => json['instance']))
     expect(new Set(responses.map(({ json }) => json['instance'])).size).toBe(3)
     expect(String((errors[0]?.fields['err'] as Error | undefined)?.cause)).toContain('secret of the house')
+  })
+
+  test('are logged once during a flood, also in a server with a logger for each request', async () => {
+    vi.useFakeTimers({ toFake: ['performance'] })
+    afterTest(() => vi.useRealTimers())
+    const lines: { instance: string; leftOut?: number }[] = []
+    const fastify = createFastify({ logger: { level: 'error', stream: { write: (line) => void lines.push(JSON.parse(line)) } } })
+    const app = withLink(shop({ dataDir: temporaryFolder() }), { outcome: () => Promise.reject(new HeadraceError('engine-unavailable')) })
+    await fastify.register(headrace, { app })
+    afterTest(() => fastify.close())
+    const instances = new Set<string>()
+    for (let id = 0; id <= 120; id++) {
+      instances.add((await fastify.inject(`/outcomes/echo.any/${id}`)).json().instance)
+      vi.advanceTimersByTime(500)
+    }
+    expect(lines.map(({ instance }) => instance)).toEqual([...instances])
+    expect(lines.map(({ leftOut }) => leftOut)).toEqual([undefined, 119])
   })
 })

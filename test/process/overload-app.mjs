@@ -28,6 +28,7 @@ export default defineApp({
   name: 'crowded',
   commands: [add],
   batchCommandsMax: 10,
+  waitingRoomMsMax: 500,
   handlerTimeoutMs: 60_000,
   queryTimeoutMs: 60_000,
   identify: { headers: ['x-tenant'], check: ({ headers }) => ({ tenant: headers['x-tenant'] ?? 'nobody' }) },

@@ -1,5 +1,5 @@
 /**
- * Tests two nodes while one tenant sends five times as many commands as they can write. Nine other tenants each send
+ * Tests two nodes while one tenant sends more commands than they can write. Nine other tenants each send
  * less than their fair share.
  */
 import { fileURLToPath } from 'node:url'
@@ -15,8 +15,8 @@ import { newDatabase } from '../support/shared-servers.ts'
 const app = fileURLToPath(new URL('overload-app.mjs', import.meta.url))
 const schema = 'create table if not exists note (id text primary key, n bigint not null)'
 
-/** The number of requests that the greedy tenant always has in flight. It is five times the batch size. */
-const greedyAtOnce = 50
+/** The number of requests that the greedy tenant always has in flight. It is twice as many as may wait. */
+const greedyAtOnce = 100
 const small = Array.from({ length: 9 }, (_, index) => `small-${index}`)
 const ofEachSmall = 100
 

@@ -7,13 +7,13 @@
  * Messages of unknown errors, file paths and SQL statements appear only in the log, where the document's `instance`
  * identifies the entry.
  */
-import { randomUUID } from 'node:crypto'
 import { STATUS_CODES } from 'node:http'
 import type { FastifyBaseLogger } from 'fastify'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { logThrown, textFieldOf } from '../../std/errors/thrown-values.ts'
+import { textFieldOf } from '../../std/errors/thrown-values.ts'
 import { RefusalPacer } from '../admission/refusal-pacer.ts'
+import { logError } from './error-log.ts'
 import type { Reply } from './request-reply-types.ts'
 
 /** A limit of `commands` commands per `seconds` seconds. `policy` is the name of the limit, such as `tenant` or `order.buy/key`. */
@@ -30,7 +30,7 @@ export interface Problem {
   readonly status: number
   readonly detail: string
   readonly code: string
-  /** Identifies this occurrence of the error in the node's log. Set only if the log has more details. */
+  /** Identifies the error's line in the node's log. Set only if the log has more details. */
   readonly instance?: string
   /** For 'input-invalid': the invalid fields of the input, and the error in each field. */
   readonly issues?: unknown
@@ -169,9 +169,13 @@ export function closeWhenStopping(reply: Reply, { code }: Problem): void {
  * limits are not logged, because the response and the metrics already show them. Storage failures are not logged here
  * either, because the owner logs them.
  */
-export function reportProblem(error: HeadraceError, log: FastifyBaseLogger, message: string, fields: object = {}): Problem {
+export function reportProblem(
+  error: HeadraceError,
+  log: FastifyBaseLogger,
+  message: string,
+  fields: object = {},
+  serverLog = log,
+): Problem {
   if (error.status < 500 || expectedServerErrorCodes.has(error.code) || error.code === 'storage-failed') return problemOf(error)
-  const instance = `urn:uuid:${randomUUID()}`
-  logThrown(error, (err) => log.error({ err, instance, ...fields }, message))
-  return { ...problemOf(error), instance }
+  return { ...problemOf(error), instance: logError(error, log, message, fields, serverLog) }
 }

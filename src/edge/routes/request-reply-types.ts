@@ -17,6 +17,8 @@ export interface Request {
     readonly socket: { readonly destroyed: boolean } | null
   }
   readonly log: FastifyBaseLogger
+  /** Undefined on the fast path, where `log` is the server's logger. */
+  readonly server?: { readonly log: FastifyBaseLogger }
 }
 
 /** A request whose path contains the name of a command or a query. */

@@ -140,7 +140,8 @@ function handleKnownErrors(error: unknown, request: Request, reply: Reply): void
   const known = knownError(error)
   // Rethrow errors from the hooks of the user's server, so that the user's error handler receives them.
   if (known === undefined) throw error
-  sendProblem(reply, reportProblem(known, request.log, 'a request failed', { method: request.method, url: request.url }))
+  const { method, url, log, server } = request
+  sendProblem(reply, reportProblem(known, log, 'a request failed', { method, url }, server?.log))
 }
 
 /**

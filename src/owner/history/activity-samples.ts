@@ -20,6 +20,8 @@ class Period {
   batches = 0
   /** The number of commands in these batches, including repeated ids. */
   batched = 0
+  roomSize = 0
+  roomMs = 0
   readonly byName = new Map<string, number>()
   /** On the monotonic clock. */
   readonly startedAt: number
@@ -52,9 +54,15 @@ export class ActivitySamples {
     if (commands > 0) byName.set(name, (byName.get(name) ?? 0) + commands)
   }
 
+  /** A sample keeps the peaks of the waiting room, because a crowd can come and go within one second. */
+  observeRoom({ size, oldestMs }: { readonly size: number; readonly oldestMs: number }): void {
+    this.current.roomSize = Math.max(this.current.roomSize, size)
+    this.current.roomMs = Math.max(this.current.roomMs, oldestMs)
+  }
+
   /** Ends the current sample. `at` is the time in milliseconds since 1970. */
   take(now: number, at: number, backlog: number): void {
-    const { committed, rejected, failed, refused, batches, batched, startedAt } = this.current
+    const { committed, rejected, failed, refused, batches, batched, roomSize, roomMs, startedAt } = this.current
     const rate = (count: number): number => rounded((count * 1_000) / Math.max(1, now - startedAt))
     const finished = committed + rejected + failed
     // After the clock was set back, the samples from its future would hide all new samples from a reader who asks for later ones.
@@ -69,6 +77,8 @@ export class ActivitySamples {
       p99Ms: this.#latencyOfRank(Math.ceil(finished * 0.99)),
       batchSize: batches === 0 ? null : rounded(batched / batches),
       backlog,
+      roomSize,
+      roomMs: rounded(roomMs),
     })
     this.#periods.push(this.current)
     if (this.#samples.length > samplesMax) this.#samples.shift()

@@ -129,8 +129,8 @@ export function mergeSamples(lists: readonly (readonly ActivitySample[])[], afte
   return [...bySecond]
     .sort(([a], [b]) => a - b)
     .map(([at, same]) => {
-      const total = (field: 'committed' | 'rejected' | 'failed' | 'refused' | 'backlog'): number =>
-        rounded(sumOf(same, (each) => each[field]))
+      const total = (field: 'committed' | 'rejected' | 'failed' | 'refused' | 'backlog' | 'roomSize'): number =>
+        rounded(sumOf(same, (each) => each[field] ?? 0))
       return {
         at,
         committed: total('committed'),
@@ -145,6 +145,8 @@ export function mergeSamples(lists: readonly (readonly ActivitySample[])[], afte
           (each) => finished(each) / (each.batchSize || 1),
         ),
         backlog: total('backlog'),
+        roomSize: total('roomSize'),
+        roomMs: Math.max(...same.map(({ roomMs = 0 }) => roomMs)),
       }
     })
 }

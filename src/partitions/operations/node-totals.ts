@@ -77,6 +77,7 @@ export function totalHealth(all: readonly OwnerHealthMetrics[]): OwnerHealthMetr
     batchMs: maxOf(all, ({ batchMs }) => batchMs),
     commitMs: maxOf(all, ({ commitMs }) => commitMs),
     unparkedMs: maxOf(all, ({ unparkedMs }) => unparkedMs),
+    room: { size: sumOf(all, ({ room }) => room?.size ?? 0), oldestMs: maxOf(all, ({ room }) => room?.oldestMs ?? 0) },
     held: groups(
       ({ held }) => held,
       ({ table }) => `${table}`,

@@ -13,6 +13,7 @@ import { HotKeys, Nodes, OwnerTime, Partitions, Queries, Watchers } from './tabl
 
 const ranges = [1, 5, 15].map((minutes) => [minutes * 60_000, `${minutes} min`] as const)
 const keptMs = 15 * 60_000
+const formatWhole: ChartKind['format'] = (value) => (value == null ? '–' : formatCount(value))
 
 const charts: readonly ChartKind[] = [
   {
@@ -38,8 +39,19 @@ const charts: readonly ChartKind[] = [
   { title: 'Batch size', format: formatNumber, series: [{ label: 'commands per commit', field: 'batchSize', colour: 'accent' }] },
   {
     title: 'Backlog',
-    format: (value) => (value == null ? '–' : formatCount(value)),
+    format: formatWhole,
     series: [{ label: 'commands without an outcome', field: 'backlog', colour: 'accent', summary: 'now' }],
+  },
+  {
+    title: 'Waiting room',
+    format: formatWhole,
+    series: [{ label: 'callers who wait for a batch', field: 'roomSize', colour: 'accent', summary: 'highest' }],
+  },
+  {
+    title: 'Time in the waiting room',
+    format: formatMs,
+    isDuration: true,
+    series: [{ label: 'longest wait', field: 'roomMs', colour: 'accent', summary: 'highest' }],
   },
 ]
 
