@@ -48,8 +48,8 @@ export interface Entry {
   /** How many times the owner's process was killed externally while this command ran alone. */
   readonly kills: number
   /**
-   * True if the command was in the batch when an owner crashed or hung. A suspect runs alone, and each attempt is
-   * recorded before it starts.
+   * True if the command was in the batch when an owner crashed or hung. Suspects run in groups that shrink with each
+   * crash (`owner/failures/suspects.ts`).
    */
   readonly suspect: boolean
   /** The W3C trace context of the command, if any (see `parseTraceparent`). */
@@ -413,6 +413,8 @@ export interface Home {
   readonly interrupted: boolean
   /** The command that was running alone when the previous owner stopped, or null if no command was. */
   readonly lastAttempted: Entry | null
+  /** The `batchSize` that the previous owners passed to `suspect` last. Null if a batch has committed or run alone since then. */
+  readonly lastBatchSize: number | null
   readonly followUps: FollowUpStore
   readonly history: HistoryStore
   /** The batches of earlier owners that are not visible yet. Only a shared home opens while a database is unavailable. */
@@ -436,9 +438,9 @@ export interface Home {
   parked(page: ParkedPage): Promise<Entry[]>
   /**
    * Marks stored commands as suspects, parks them, and blocks their keys with `retryAt` 0, which makes the keys due for
-   * a retry immediately.
+   * a retry immediately. `batchSize` announces that a batch of so many commands is about to run (see `lastBatchSize`).
    */
-  suspect(positions: readonly number[]): Promise<void>
+  suspect(positions: readonly number[], batchSize?: number): Promise<void>
   /** Records that a parked command is about to run alone, and increments its `attempts`. Resolves when the record is on disk. */
   recordAttempt(position: number): Promise<void>
   /** Records that the process was killed externally during the command's last attempt. Decrements `attempts` and increments `kills`. */

@@ -95,3 +95,11 @@ export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, wait
     ids: [...parked.keys(), ...rescheduled.keys()],
   }
 }
+
+/**
+ * Home's field `tried` holds the position of a command that runs alone, or the negated size of a batch. No command has
+ * a negative position, so a release that knows only positions finds no command.
+ */
+export const triedBatch = (size: number | undefined): { readonly tried?: number } => (size === undefined ? {} : { tried: -size })
+
+export const batchSizeIn = (tried: number | null): number | null => (tried !== null && tried < 0 ? -tried : null)

@@ -40,6 +40,7 @@ import type { CommandLog } from './command-log/command-log.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { LockContention } from './failures/lock-contention.ts'
 import { homeProbeMs, Outage, refusalAfter } from './failures/outage.ts'
+import { recordAttempt } from './failures/suspects.ts'
 import { callerId } from './outcome.ts'
 import type { Queries } from './queries/query-service.ts'
 import type { Queues } from './command-queue/open.ts'
@@ -273,25 +274,8 @@ export class Loop {
     const { batchCommandsMax, batchBytesMax } = definition.options
     const entries = await this.#retryDuringOutage(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
     const commands = backlog.takeParked(keys, entries)
-    await this.#apply(commands, await this.#recordAttempt(commands))
-  }
-
-  /**
-   * Records in home what the next owner needs to know if these parked commands crash the process.
-   *
-   * Home does not record which parked commands were in the last batch. So if the previous owner crashed, any parked
-   * command that it left behind may have been running. Such commands are stored as suspects before their batch begins.
-   * Unlike other suspects, they still run together, and the commit of the batch clears their suspect status.
-   */
-  async #recordAttempt(commands: readonly Command[]): Promise<BatchOrigin> {
-    const { home } = this.#dependencies
-    const [first] = commands
-    if (first?.entry.suspect === true) await this.#retryDuringOutage(() => home.recordAttempt(first.entry.position))
-    else if (first !== undefined && home.interrupted && first.entry.position < home.firstPosition) {
-      await this.#retryDuringOutage(() => home.suspect(commands.map(({ entry }) => entry.position)))
-      return 'parked-as-suspects'
-    }
-    return 'parked'
+    await this.#retryDuringOutage(() => recordAttempt(home, commands))
+    await this.#apply(commands, 'parked')
   }
 
   /**

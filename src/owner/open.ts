@@ -1,8 +1,8 @@
 /** Opens the owner of an app. It opens home first, and then recovers the state that the previous owner left. */
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
-import type { Home, HomeOptions, OpenHome } from '../home/contract.ts'
-import { unavailableMsMax, type PreviousOwner } from '../link/contract.ts'
+import type { HomeOptions, OpenHome } from '../home/contract.ts'
+import { unavailableMsMax } from '../link/contract.ts'
 import { commandTopic } from '../command-log/contract.ts'
 import { withholdInherited } from './inherited-batches.ts'
 import { Owner, type OwnerDependencies } from './owner.ts'
@@ -10,6 +10,7 @@ import type { Queries } from './queries/query-service.ts'
 import { openQueues } from './command-queue/open.ts'
 import { type FollowUpDependencies, FollowUps } from './follow-ups/follow-ups.ts'
 import { Backlog } from './backlog/backlog.ts'
+import { openSuspects, type PreviousCrash } from './failures/suspects.ts'
 import { passEarlierFloors } from './tables/insert-times.ts'
 
 export interface OpenOwnerOptions
@@ -26,7 +27,7 @@ export interface OpenOwnerOptions
    */
   readonly leaveQueue: boolean
   /** Describes how the previous owner process ended. Null if this is the node's first owner. */
-  readonly previousOwner: PreviousOwner | null
+  readonly previousOwner: PreviousCrash | null
   /** Aborts when the app is asked to stop. Home then stops waiting for unavailable databases. */
   readonly stopping?: AbortSignal | undefined
   /** True if there are other nodes, which may have sent commands to a previous owner. */
@@ -101,11 +102,11 @@ export async function openOwner({
     // Read these first. A batch that becomes visible later may do so after the cache has received its invalidations.
     const { inherited = [] } = home
     const queries = await openQueries()
-    await markSuspects(home, previousOwner, limits.batchCommandsMax, limits.batchBytesMax)
+    const suspects = await openSuspects(home, previousOwner, limits)
     const counts = await home.counts()
     const blocked = await home.blockedKeys()
     const isFirst = previousOwner === null && !hasOtherNodes
-    const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, partition, counts, blocked })
+    const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, partition, counts, suspects, blocked })
     const followUps = await FollowUps.open({
       ...dependencies,
       home,
@@ -138,17 +139,4 @@ export async function openOwner({
     await home.close()
     throw error
   }
-}
-
-/**
- * Marks as suspects the commands that the previous owner was applying when it died, so that each of them runs alone. If
- * the whole node died, those commands are unknown. They are among the first commands that wait in home, so the first
- * commands are marked. If a parked command caused the crash, it is identified only at the next crash (see `batch-loop.ts`).
- */
-async function markSuspects(home: Home, previousOwner: PreviousOwner | null, commandsMax: number, bytesMax: number): Promise<void> {
-  if (home.lastAttempted !== null && previousOwner?.killed === true) await home.recordKill(home.lastAttempted.position)
-  if (!home.interrupted) return
-  const first = async (): Promise<number[]> => (await home.read({ after: 0, limit: commandsMax, bytesMax })).map(({ position }) => position)
-  const suspects = previousOwner?.suspects ?? (await first())
-  if (suspects.length > 0) await home.suspect(suspects)
 }

@@ -31,9 +31,9 @@ const lateMsMax = 100
 const startAttemptsMax = 8
 /**
  * The number of consecutive times that the child may exit within `shortRunMs` before restarts are delayed. A command
- * that crashes the process is attempted a few times, and those restarts should be fast.
+ * that crashes the process does so up to seven times with the default `retries`, and those restarts should be fast.
  */
-const shortRunsMax = 5
+const shortRunsMax = 7
 const shortRunMs = 10_000
 /**
  * A restarted process must load the app within `loadMsMin` milliseconds, or within `loadTimeFactorMax` times the load

@@ -56,6 +56,21 @@ it('does not suspect the commands of a waiting batch if a validation crashed the
   expect(previousOwnerOf(ended())).toMatchObject({ killed: true, suspects: [], sent: { inBatch: [], guilty: [[7, 2]] } })
 })
 
+it('suspects a batch that crashed its process, but a batch that was killed from outside only the second time', () => {
+  const { watch, ended } = watched()
+  const interrupt = (number: number, positions: number[], before?: PreviousMessageRefs, killed = true) => {
+    watch.batchStarted([{ sent: [7, number] } as unknown as Caller], positions, 500)
+    return previousOwnerOf({ ...ended(), killed }, before)
+  }
+  const innocent = { suspects: [], suspectCount: 0, sent: { inBatch: [] } }
+  const first = interrupt(1, [5])
+  expect(first).toMatchObject(innocent)
+  expect(interrupt(2, [6], first.sent)).toMatchObject(innocent)
+  expect(interrupt(1, [], first.sent)).toMatchObject({ suspects: [], suspectCount: 1, sent: { inBatch: [[7, 1]] } })
+  expect(interrupt(2, [5, 6], first.sent)).toMatchObject({ suspects: [5, 6], suspectCount: 2, sent: { inBatch: [[7, 2]] } })
+  expect(interrupt(1, [5], undefined, false)).toMatchObject({ suspects: [5], sent: { inBatch: [[7, 1]] } })
+})
+
 it('blames an async validation that never yields to the event loop, and stops writing heartbeats for it', async () => {
   vi.useFakeTimers({ toFake: ['performance'] })
   afterTest(() => vi.useRealTimers())

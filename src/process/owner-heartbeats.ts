@@ -8,9 +8,10 @@
  * tracks the validation of resent messages across `await` (see `async-validation-tracker.ts`).
  */
 import type { Definition } from '../app/definition.ts'
-import type { BatchObserver, Caller, PreviousOwner } from '../link/contract.ts'
+import type { BatchObserver, Caller } from '../link/contract.ts'
 import { type ValidationTracker, trackValidation, type PreviousOwnerMessages } from '../link/input-validation-tracker.ts'
 import type { QueueWatch } from '../owner/command-queue/poison-messages.ts'
+import type { PreviousCrash } from '../owner/failures/suspects.ts'
 import type { ExitInfo } from './child-supervisor.ts'
 import { AsyncTracker } from './async-validation-tracker.ts'
 import { phases, type MessageRef, HeartbeatWriter } from './heartbeat-file.ts'
@@ -35,7 +36,10 @@ const stepSlackMs = 5_000
 const crashCausesMax = 1_000
 
 export interface PreviousMessageRefs {
+  /** The messages of the previous owner's batch, if they are suspects. */
   readonly inBatch: readonly MessageRef[]
+  /** Names all commands of the previous owner's batch, by message and by position, even if they are not suspects. */
+  readonly interrupted: readonly string[]
   readonly checked: readonly MessageRef[]
   /**
    * The messages whose validation has crashed any owner process of this node. The list is carried across restarts,
@@ -195,17 +199,23 @@ export class OwnerActivity implements BatchObserver, ValidationTracker {
 export function previousOwnerOf(
   { killed, heartbeats: [batch, check] }: ExitInfo,
   before?: PreviousMessageRefs,
-): PreviousOwner & { readonly sent: PreviousMessageRefs } {
+): PreviousCrash & { readonly sent: PreviousMessageRefs } {
   const checked = check !== undefined && check.phase !== phases.idle ? check.sent : []
   // If the owner was validating a message when it crashed, its batch was only waiting and did not cause the crash.
   const applied =
     checked.length === 0 && batch !== undefined && batch.phase !== phases.idle && batch.phase !== phases.persisting ? batch : null
   // If only one message was being validated, that message caused the crash, unless the process was killed externally.
   const guilty = [...(before?.guilty ?? []), ...(checked.length === 1 && !killed ? checked : [])].slice(-crashCausesMax)
+  const interrupted = applied === null ? [] : [...applied.sent.map(nameOf), ...applied.positions.map(String)]
+  // A kill from outside is rarely the fault of a command. A command that exhausts the memory is interrupted again.
+  const earlier = new Set(before?.interrupted)
+  const isSuspect = !killed || interrupted.some((name) => earlier.has(name))
+  const { sent = [], positions = [] } = (isSuspect ? applied : null) ?? {}
   return {
     killed: killed || checked.length > 0,
-    suspects: applied?.positions ?? [],
-    sent: { inBatch: applied?.sent ?? [], checked, guilty, endedItself: !killed },
+    suspects: positions,
+    suspectCount: Math.max(sent.length, positions.length),
+    sent: { inBatch: sent, interrupted, checked, guilty, endedItself: !killed },
   }
 }
 

@@ -10,6 +10,7 @@ const notes = sqlite('notes', { schema: 'create table if not exists note (id tex
 const faults = {
   none: () => undefined,
   exit: () => process.exit(7),
+  killed: () => process.kill(process.pid, 'SIGKILL'),
   loop: () => {
     for (;;);
   },
@@ -21,7 +22,7 @@ const faults = {
   never: () => new Promise(() => {}),
 }
 
-const fault = z.enum(['none', 'exit', 'loop', 'memory', 'reject', 'never'])
+const fault = z.enum(['none', 'exit', 'killed', 'loop', 'memory', 'reject', 'never'])
 
 /** Adds a note. The input field `at` selects the phase in which the fault happens. */
 const add = command('note.add', {

@@ -69,6 +69,23 @@ describe('a command that crashes the owner process', () => {
   })
 
   test.each([
+    ['exits', 'exit', { attempts: 2, kills: 0 }],
+    ['gets the process killed from outside', 'killed', { attempts: 0, kills: 10 }],
+  ])(
+    'among 500 commands of its batch, because it %s, becomes the only dead letter',
+    async (_what, fault, counts) => {
+      const node = await start()
+      const lines = Array.from({ length: 500 }, (_, n) => JSON.stringify({ id: `c${n}`, input: n === 300 ? { fault } : {} }))
+      const headers = { 'content-type': 'application/x-ndjson' }
+      await (await fetch(`${node.url}/commands/note.add`, { method: 'POST', headers, body: lines.join('\n') })).text()
+      const deadLetters = async () => (await get(`${node.url}/admin/dead-letters`)).body['deadLetters']
+      await expect.poll(deadLetters, { timeout: 150_000 }).toMatchObject([{ id: 'c300', code: 'handler-died', ...counts }])
+      await expect.poll(() => notesOf(node)).toBe(499)
+    },
+    180_000,
+  )
+
+  test.each([
     ['exits', 'exit'],
     ['loops forever', 'loop'],
   ])(

@@ -45,7 +45,7 @@ import {
   type RedriveResult,
   type StoredOutcome,
 } from '../contract.ts'
-import { planRedrive, splitNewAndKnown } from '../stored-commands.ts'
+import { batchSizeIn, planRedrive, splitNewAndKnown, triedBatch } from '../stored-commands.ts'
 import {
   isResponsive,
   homeClosedError,
@@ -113,6 +113,7 @@ export class PostgresHome implements DecidingHome {
   readonly shared = true
   readonly interrupted: boolean
   readonly lastAttempted: Entry | null
+  readonly lastBatchSize: number | null
   readonly followUps: FollowUpStore
   readonly history: HistoryStore
   readonly #app: string
@@ -138,6 +139,7 @@ export class PostgresHome implements DecidingHome {
     this.firstPosition = writer.row.position + 1
     this.interrupted = interrupted
     this.lastAttempted = lastAttempted
+    this.lastBatchSize = batchSizeIn(writer.row.tried)
     this.followUps = {
       ...followUpReads(participant, writer),
       change: (followUps, position) =>
@@ -254,8 +256,8 @@ export class PostgresHome implements DecidingHome {
     return sql.entriesIn(rows)
   }
 
-  suspect(positions: readonly number[]): Promise<void> {
-    return this.#updateCommands(positions, (entry) => ({ ...entry, suspect: true }))
+  suspect(positions: readonly number[], batchSize?: number): Promise<void> {
+    return this.#updateCommands(positions, (entry) => ({ ...entry, suspect: true }), triedBatch(batchSize))
   }
 
   recordAttempt(position: number): Promise<void> {
@@ -544,6 +546,7 @@ export class PostgresHome implements DecidingHome {
    */
   #updateCommands(positions: readonly number[], changed: (entry: Entry) => Entry, rowChange: Partial<sql.HomeRow> = {}): Promise<void> {
     return this.#write(async (changes) => {
+      if (positions.length === 0) return { result: undefined, ...rowChange }
       const [rows] = await this.#read(sql.commandsAt(positions))
       changes.removeCommands(positions)
       changes.park(sql.entriesIn(rows).map(changed))

@@ -48,7 +48,7 @@ export interface HomeRow {
   readonly position: number
   readonly openMs: number
   readonly rotation: TableRotation
-  /** The position of the command that is currently running alone, or null if no command is. */
+  /** The position of the command that is currently running alone, a `triedBatch`, or null. */
   readonly tried: number | null
   readonly closed: boolean
 }

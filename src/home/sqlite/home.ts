@@ -25,6 +25,7 @@ import type { FollowUpChanges, FollowUpStore } from '../follow-up-contract.ts'
 import { Commits, type HomeFiles } from './commit-runner.ts'
 import type { FileMarker } from './last-batch-marker.ts'
 import { historyReads } from './records/history.ts'
+import { batchSizeIn, triedBatch } from '../stored-commands.ts'
 import type { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 
@@ -41,6 +42,7 @@ export class SqliteHome implements DecidingHome {
   readonly redone: number
   readonly interrupted: boolean
   readonly lastAttempted: Entry | null
+  readonly lastBatchSize: number | null
   readonly identity: string
   readonly epoch: number
   readonly decisions: DecisionLog
@@ -53,11 +55,12 @@ export class SqliteHome implements DecidingHome {
 
   constructor(state: StartState, outcomeRetentionMs: number, logName: string) {
     const { file, records, redone, interrupted, lastAttempted } = state
-    const { position, home, epoch } = file.marker as FileMarker
+    const { position, home, epoch, tried } = file.marker as FileMarker
     this.firstPosition = (position ?? 0) + 1
     this.redone = redone
     this.interrupted = interrupted
     this.lastAttempted = lastAttempted
+    this.lastBatchSize = batchSizeIn(tried)
     this.identity = home
     this.epoch = epoch
     this.decisions = this.#decisionLog(records, logName)
@@ -92,8 +95,8 @@ export class SqliteHome implements DecidingHome {
     return this.#commits.read(() => this.#records.commands.readParked(options))
   }
 
-  suspect(positions: readonly number[]): Promise<void> {
-    return this.#commits.write(() => this.#records.suspect(positions))
+  suspect(positions: readonly number[], batchSize?: number): Promise<void> {
+    return this.#commits.write(() => this.#records.suspect(positions), triedBatch(batchSize))
   }
 
   recordAttempt(position: number): Promise<void> {

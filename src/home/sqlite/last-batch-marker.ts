@@ -41,7 +41,7 @@ export interface FileMarker {
   readonly openMs: number | null
   /** 1 while an owner has home open. A new owner that finds 1 knows that the previous owner crashed. */
   readonly open: number | null
-  /** The position of the command that is being retried alone, or null if there is none. */
+  /** The position of the command that is being retried alone, a `triedBatch`, or null. */
   readonly tried: number | null
   /** The name of the queue that the app's commands go through, or null if there is none. */
   readonly queue: string | null

@@ -439,6 +439,19 @@ export function homeConformance({ describe, it }: TestRunner, engine: string, ha
       await second.close()
       assert.equal((await open()).lastAttempted, null)
     })
+
+    onStore('leave the size of their announced batch to the next owner, until a batch commits', async (open) => {
+      const home = await open()
+      await home.append([entryOf(1), entryOf(2)])
+      await home.suspect([1, 2], 2)
+      await home.close()
+
+      const second = await open()
+      assert.deepEqual([second.lastBatchSize, second.lastAttempted], [2, null])
+      await commitOf(second, { done: [1], outcomes: [outcomeOf(entryOf(1))] })
+      await second.close()
+      assert.equal((await open()).lastBatchSize, null)
+    })
   })
 
   outcomeConformance({ describe }, engine, onStore)

@@ -23,11 +23,12 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { AdmissionControl } from '../admission/admission-control.ts'
 import { type BatchResult, outcomesAwaitingVisibility } from '../batch/batch.ts'
-import { type BlockedKeyInfo, BlockedKeys, chooseParked, type DueKeys, type KeyState } from './blocked-keys.ts'
+import { type BlockedKeyInfo, BlockedKeys, type DueKeys, type KeyState } from './blocked-keys.ts'
 import { type PendingReply, Callers } from './waiting-callers.ts'
 import { type CallerRequests, type Command, CommandState, entryOf } from '../command.ts'
 import { WaitingRoom } from '../admission/waiting-room.ts'
 import { BulkQueue, bulkQueueFullError, isCommandSpecific } from '../admission/bulk-queue.ts'
+import { SuspectGroups } from '../failures/suspects.ts'
 import { idReusedError } from '../outcome.ts'
 import { ReadyQueue, type ReadRange } from './ready-queue.ts'
 
@@ -37,6 +38,7 @@ export interface BacklogOptions {
   readonly firstPosition: number
   readonly partition?: Pick<Partition, 'index' | 'count'> | undefined
   readonly counts: HomeCounts
+  readonly suspects?: SuspectGroups
   readonly blocked: readonly BlockedKey[]
 }
 
@@ -70,6 +72,7 @@ export class Backlog {
   readonly #room: WaitingRoom
   readonly #ready: ReadyQueue
   readonly #blockedKeys: BlockedKeys
+  readonly #suspects: SuspectGroups
   /** The commands that are waiting to be persisted in home. */
   #toPersist: CommandState[] = []
   /** The number of commands that are being spilled to home: they are not persisted yet, and are not in the ready queue either. */
@@ -93,7 +96,7 @@ export class Backlog {
   #hasUnread: boolean
   #wake: (() => void) | null = null
 
-  constructor({ limits, commands, firstPosition, partition, counts, blocked }: BacklogOptions) {
+  constructor({ limits, commands, firstPosition, partition, counts, suspects, blocked }: BacklogOptions) {
     this.#limits = limits
     this.#commands = commands
     this.#ready = new ReadyQueue(limits)
@@ -107,6 +110,7 @@ export class Backlog {
     this.#positionStep = count
     this.#hasUnread = counts.waiting > counts.parked
     this.#blockedKeys = new BlockedKeys(limits, blocked, () => this.wake())
+    this.#suspects = suspects ?? new SuspectGroups()
   }
 
   /** Assigns a position, for a command or as the number of a follow-up. */
@@ -442,9 +446,8 @@ export class Backlog {
    * that are due for a retry.
    */
   takeParked(keys: readonly string[], entries: readonly Entry[]): Command[] {
-    const chosen = chooseParked(entries)
     // A suspect is parked without waiting for its turn, so earlier commands of its key may still be waiting in memory or in home.
-    const taken = chosen[0]?.suspect === true && this.#waitsBefore(chosen[0].position) ? [] : chosen
+    const taken = this.#suspects.take(entries, (position) => this.#waitsBefore(position))
     const applied = new Set(taken.map(({ key }) => key))
     for (const key of keys) if (!applied.has(key)) this.#blockedKeys.continueOrFree(key)
     return taken.map((entry) => this.#fromHome(entry, 'batch'))

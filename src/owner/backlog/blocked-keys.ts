@@ -8,7 +8,7 @@
  *   free      no command is parked any more, and the key is no longer tracked.
  */
 import type { Limits } from '../../app/options.ts'
-import type { BlockedKey, DeadLetter, Entry, ParkedPage } from '../../home/contract.ts'
+import type { BlockedKey, DeadLetter, ParkedPage } from '../../home/contract.ts'
 import { quotedCharactersMax } from '../../link/doctor-report-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -247,22 +247,4 @@ export function listBlockedKeys(blocked: Iterable<BlockedKeyInfo>): BlockedKey[]
   const keys: BlockedKey[] = []
   for (const { key, retryAt, parked } of blocked) if (retryAt === null || parked > 0) keys.push({ key, retryAt, parked })
   return keys.sort((a, b) => (a.key < b.key ? -1 : 1))
-}
-
-/**
- * Selects the parked commands for one batch, from the blocked keys whose retry is due. A suspect runs alone, and only
- * when no other command can be selected. The later commands of a suspect's key wait.
- */
-export function chooseParked(entries: readonly Entry[]): readonly Entry[] {
-  const behindSuspects = new Set<string>()
-  const suspects: Entry[] = []
-  const others: Entry[] = []
-  for (const entry of entries) {
-    if (behindSuspects.has(entry.key)) continue
-    if (entry.suspect) {
-      suspects.push(entry)
-      behindSuspects.add(entry.key)
-    } else others.push(entry)
-  }
-  return others.length > 0 ? others : suspects.slice(0, 1)
 }

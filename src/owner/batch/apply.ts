@@ -62,10 +62,9 @@ export type ApplyContext = BatchContext &
 
 /**
  * Where the commands of a batch come from: memory, or the parked commands in home. A batch of parked commands runs
- * although its keys are blocked, because those same commands are what blocks the keys. With 'parked-as-suspects', home
- * stores the commands as suspects until their batch commits.
+ * although its keys are blocked, because those same commands are what blocks the keys.
  */
-export type BatchOrigin = 'memory' | 'parked' | 'parked-as-suspects'
+export type BatchOrigin = 'memory' | 'parked'
 
 /** The state that all parts of a split batch share. */
 interface SharedBatchState {
@@ -79,7 +78,6 @@ interface SharedBatchState {
    */
   readonly toPostpone: Set<Command>
   readonly snapshots: BatchInputs['snapshots']
-  readonly clearsSuspects: boolean
   /**
    * If true, BEGIN and the batch's last writes may be pipelined with other statements. It becomes false once an attempt
    * of the batch has failed. Later attempts wait for each step, so that an error is reported by the step that caused
@@ -98,14 +96,12 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
     const retryDecision = decideUnapplicable(command) ?? (error === null ? null : decideRetry(command, error, context.limits))
     if (retryDecision !== null) doomed.push(retryDecision)
   }
-  const clearsSuspects = origin === 'parked-as-suspects'
   const shared: SharedBatchState = {
     context,
     mustWait,
     blocked,
     toPostpone: new Set(),
     snapshots: new Map(),
-    clearsSuspects,
     mayDefer: true,
   }
   await applyPart(shared, withoutFailed(commands, doomed), doomed, new Outage(context))
@@ -132,7 +128,7 @@ async function applyPart(
     const startedAt = performance.now()
     let result: BatchResult
     let wasCalled = false
-    const { snapshots, mayDefer, clearsSuspects } = shared
+    const { snapshots, mayDefer } = shared
     try {
       result = await applyBatch(context, {
         ready,
@@ -141,7 +137,6 @@ async function applyPart(
         failed,
         snapshots,
         mayDefer,
-        clearsSuspects,
         beforeHandlers: () => (wasCalled = true),
       })
     } catch (error) {

@@ -53,11 +53,6 @@ export interface BatchPlan {
    * writes are sent with the commit.
    */
   readonly mayDefer?: boolean
-  /**
-   * True if home has marked the commands as suspects only as a precaution. Commands that stay parked are then written
-   * again, to clear that mark.
-   */
-  readonly clearsSuspects?: boolean
   /** Called before the handlers run, if any command that is ready to be applied has no outcome yet. */
   readonly beforeHandlers: () => void
 }
@@ -152,7 +147,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     const commitStartedAt = performance.now()
     const attempt = { results, outcomes, parked: [...parked.values()], retryDecisions }
     const followUps = context.followUps.prepare(effectsOf(plan, attempt))
-    const record = recordOf(context.backlog.position, plan, attempt, followUps?.changes, fresh.length > 1)
+    const record = recordOf(context.backlog.position, attempt, followUps?.changes, fresh.length > 1)
     // Do not advance the log's read position yet past a command whose id already had an outcome. It may be a different command
     // that wrongly reuses the id, and that is detected only later, when its caller gets the reply.
     const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
@@ -333,7 +328,6 @@ function effectsOf(
 
 function recordOf(
   position: number,
-  { clearsSuspects = false }: BatchPlan,
   { results, outcomes, parked, retryDecisions }: AttemptResults,
   followUps: BatchRecord['followUps'],
   isShared: boolean,
@@ -346,7 +340,7 @@ function recordOf(
     outcomes: [...results.outcomes.values()],
     done,
     // Skip commands that are already parked in home and have not changed.
-    parked: parked.filter(({ command, entry }) => clearsSuspects || !command.parked || command.entry !== entry).map(({ entry }) => entry),
+    parked: parked.filter(({ command, entry }) => !command.parked || command.entry !== entry).map(({ entry }) => entry),
     blocked: retryDecisions.filter(({ blocks }) => blocks).map(({ entry, retryAt }) => ({ key: entry.key, retryAt })),
     dead: retryDecisions.flatMap(({ deadLetter }) => (deadLetter === null ? [] : [deadLetter])),
     events: results.sent.events(),

@@ -109,11 +109,58 @@ it('after a crash, parked commands that do not crash the process still run in ba
   await first.n.app.submit(first.n.run, { key: 'b', value: killer })
   const { n } = await startRun({ ...held, dataDir: first.state.death as string })
   const batches = collectEvents('headrace:batch')
-  // When the second command becomes a dead letter, the three remaining commands are parked again, after they have already been
-  // recorded as suspects.
+  // When the second command becomes a dead letter, the three remaining commands stay parked as suspects.
   for (const waiting of [3, 0]) {
     await n.app.deadLetters.drop((await n.app.deadLetters.list())[0]?.position ?? 0)
     await expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(waiting)
   }
   expect(batches.map(({ commands }) => commands)).toEqual([1, 3])
+})
+
+describe('with full batches,', () => {
+  const full = { batchCommandsMax: 128, memoryCommandsMax: 512 }
+  const backlog = (count: number, killerAt: number) =>
+    Array.from({ length: count }, (_, index) => [`k${index % 5}`, index === killerAt ? killer : 100 + index] as const)
+
+  it('a backlog drains in the usual number of batches after the node was killed', async () => {
+    const first = await startRun(full)
+    await store(first.n, backlog(384, 0))
+    await drained(first.n)
+    const batches = collectEvents('headrace:batch')
+    const { n } = await startRun({ ...full, dataDir: first.state.death as string })
+    await drained(n)
+    expect(batches.map(({ commands }) => commands)).toEqual([128, 128, 128])
+  })
+
+  it('a crashing command is found in few crashes and few batches, and every key keeps its order', async () => {
+    const sent = backlog(140, 127)
+    let { n, state } = await startRun({ ...full, retries: 0 })
+    await store(n, sent)
+    await drained(n)
+    let deaths = 0
+    for (; state.death !== null && deaths < 10; deaths++) {
+      await n.app.stop()
+      ;({ n, state } = await startRun({ ...full, retries: 0, dataDir: state.death }))
+      await drained(n)
+    }
+    // The command ran twice among 128 commands, then among 16, among 2, and alone.
+    expect(deaths).toBe(5)
+    expect(await n.app.deadLetters.list()).toMatchObject([{ code: 'handler-died', key: 'k2', attempts: 1, kills: 0 }])
+    const byKey = (notes: readonly (readonly [string, number])[]) => notes.toSorted(([a], [b]) => a.localeCompare(b))
+    expect(byKey(n.effects().map(({ key, value }) => [key, value]))).toEqual(byKey(sent.filter(([, value]) => value !== killer)))
+  })
+
+  it('the groups of suspects grow again once the crashing command has been found', async () => {
+    let { n, state } = await startRun({ ...full, retries: 0 })
+    await store(n, backlog(128, 0))
+    await drained(n)
+    const batches = collectEvents('headrace:batch')
+    for (let deaths = 0; state.death !== null && deaths < 10; deaths++) {
+      await n.app.stop()
+      batches.length = 0
+      ;({ n, state } = await startRun({ ...full, retries: 0, dataDir: state.death }))
+      await drained(n)
+    }
+    expect(batches.map(({ commands }) => commands)).toEqual([...Array(8).fill(1), ...Array(8).fill(8), 56])
+  })
 })
