@@ -457,9 +457,10 @@ export interface Home {
 
   /**
    * Returns the stored outcomes for the given ids. Home may recognize new ids from memory alone, so a result does not
-   * prove that the database is reachable or that this process still owns home.
+   * prove that the database is reachable or that this process still owns home. A read for the batch `loop`
+   * never waits behind the reads for callers.
    */
-  outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>>
+  outcomes(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, StoredOutcome>>
   /** Returns the waiting commands that home stores under the given ids, using a single read. */
   waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>>
   /** Returns the numbers of stored items. The cost does not depend on how many commands are waiting. */

@@ -105,6 +105,8 @@ export interface DuePage {
   readonly limit: number
   /** The row with which the page reaches this size, as stored, is the last one on the page. */
   readonly bytesMax: number
+  /** True if the page is read for an operator. The batch loop never waits behind such a read. */
+  readonly isLookup?: boolean
 }
 
 /**

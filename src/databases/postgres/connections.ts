@@ -28,13 +28,18 @@ export class Connections {
   #reserve: 'needless' | 'possible' | 'owed' | 'kept'
 
   /** `branchesMax` is the maximum number of concurrent transactions, if the caller enforces such a limit. */
-  constructor(pool: ConnectionPool, branchesMax = Number.POSITIVE_INFINITY) {
+  constructor(pool: ConnectionPool, branchesMax = Number.POSITIVE_INFINITY, slots = pool.max) {
     this.pool = pool
     this.#name = pool.options.name
-    this.#slots = new Semaphore(pool.max)
+    this.#slots = new Semaphore(slots)
     // If the pool has a connection for every transaction, none needs to be reserved for finishing prepared branches. COMMIT
     // PREPARED or ROLLBACK PREPARED can use the connection that the prepared branch released.
     this.#reserve = pool.max > 1 && pool.max < branchesMax ? 'possible' : 'needless'
+  }
+
+  /** Returns a view of the same pool, whose `acquireForBranch` holds at most `slots` connections at a time. */
+  limitedTo(slots: number): Connections {
+    return new Connections(this.pool, slots, slots)
   }
 
   /**

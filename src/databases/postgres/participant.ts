@@ -79,6 +79,10 @@ const sessionTimeoutMsMin = 2_000
 const migrationLockWaitMs = 200
 /** The maximum number of transactions whose commit markers and decisions are deleted in one statement. */
 const deleteBatchMax = 1_000
+/** The most connections that `lookup` uses at a time. */
+const lookupsMax = 3
+/** The connections of a small pool that `lookup` leaves to a batch and to the heartbeats of a node. */
+const keptFromLookups = 2
 
 export class PostgresParticipant implements Participant {
   readonly name: string
@@ -94,6 +98,7 @@ export class PostgresParticipant implements Participant {
   readonly systemSchema: SystemSchema
   readonly #options: ResolvedOptions & MigrationOptions
   readonly #branches: Connections
+  readonly #lookups: Connections
   readonly #readers: Connections | null
   readonly #catalogConnections: Connections | null
   readonly #catalog = new TableMetadataCache()
@@ -121,6 +126,7 @@ export class PostgresParticipant implements Participant {
     this.name = name
     this.#options = options
     this.#branches = branches
+    this.#lookups = branches.limitedTo(Math.max(1, Math.min(lookupsMax, branches.pool.max - keptFromLookups)))
     this.#readers = readers
     this.#catalogConnections = catalogConnections
     this.#callDeadlineMs = options.statementTimeoutMs + deadlineGraceMs
@@ -203,11 +209,18 @@ export class PostgresParticipant implements Participant {
   }
 
   /** Reads committed data outside of any transaction, such as the state of a home in this database. */
-  async query(parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
-    return (
-      (await this.#withConnection((connection) => connection.read(this.systemSchema.qualifyParts(parts), 'call', this.#callDeadlineMs))) ??
-      this.query(parts)
-    )
+  query(parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
+    return this.#read(parts, () => this.#branches.acquire())
+  }
+
+  /** Like `query`, for reads whose number nobody controls. They wait for each other, and leave the rest of the pool free. */
+  lookup(parts: readonly PipelineStatement[]): Promise<readonly Result[]> {
+    return this.#read(parts, () => this.#lookups.acquireForBranch())
+  }
+
+  async #read(parts: readonly PipelineStatement[], acquire: () => Promise<PostgresConnection>): Promise<readonly Result[]> {
+    const read = (connection: PostgresConnection) => connection.read(this.systemSchema.qualifyParts(parts), 'call', this.#callDeadlineMs)
+    return (await this.#withConnection(read, acquire)) ?? this.#read(parts, acquire)
   }
 
   /**
@@ -526,8 +539,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     }
   }
 
-  async #withConnection<T>(use: (connection: PostgresConnection) => Promise<T>): Promise<T> {
-    const connection = await this.#branches.acquire()
+  async #withConnection<T>(use: (connection: PostgresConnection) => Promise<T>, acquire = () => this.#branches.acquire()): Promise<T> {
+    const connection = await acquire()
     this.#preparedMax = connection.serverInfo.preparedMax
     const { systemSchema } = this
     let schema: string | undefined

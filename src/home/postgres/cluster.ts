@@ -268,7 +268,8 @@ class PostgresCluster implements SharedHome {
     const home = this.#home
     const last = home?.batch ?? 0
     const known = home === this.#completedFlush?.of && last === this.#completedFlush.upTo ? 0 : last
-    const invalidations = sql.invalidationsIn(await this.#query(sql.invalidatedSince(since?.batch ?? 0)), since)
+    const [result] = await this.#participant.lookup([sql.invalidatedSince(since?.batch ?? 0)])
+    const invalidations = sql.invalidationsIn(result?.rows ?? [], since)
     if (invalidations.seen.batch >= known) return invalidations
     // Home has lost batches that this node committed as the owner. The cache may contain data from these batches. That is
     // possible even if the caller has seen the invalidations only up to an earlier batch (`since`). The affected keys are
@@ -279,7 +280,7 @@ class PostgresCluster implements SharedHome {
 
   async invalidatedInPartitions(since: ReadonlyMap<string, ObservedBatch | null>): Promise<Invalidations[]> {
     const homes = [...since]
-    const results = await this.#participant.query(
+    const results = await this.#participant.lookup(
       homes.map(([schema, known]) => inHomeSchema(schema, sql.invalidatedSince(known?.batch ?? 0))),
     )
     return homes.map(([, known], index) => sql.invalidationsIn(results[index]?.rows ?? [], known))

@@ -8,9 +8,9 @@ import { type FencedWriter, runLongRead } from './fenced-writer.ts'
 import * as sql from './follow-up-statements.ts'
 
 export function followUpReads(participant: PostgresParticipant, writer: FencedWriter): Omit<FollowUpStore, 'change'> {
-  const read = async (...statements: PipelineStatement[]): Promise<Row[][]> => {
+  const read = async (via: 'query' | 'lookup', ...statements: PipelineStatement[]): Promise<Row[][]> => {
     writer.throwIfFailed()
-    const results = await participant.query(statements).catch((error: unknown) => {
+    const results = await participant[via](statements).catch((error: unknown) => {
       throw timeoutAsUnavailable(error)
     })
     return results.map(({ rows }) => rows)
@@ -20,7 +20,7 @@ export function followUpReads(participant: PostgresParticipant, writer: FencedWr
   return {
     count: () => writer.counts.followUps,
     async summary() {
-      const [[state = {}] = []] = await readWithRetry(() => read(sql.followUpState()))
+      const [[state = {}] = []] = await readWithRetry(() => read('query', sql.followUpState()))
       const [groups, accepted] = [await scan(sql.followUpGroups()), await scan(sql.acceptedFollowUps())]
       return {
         groups: groups.map(({ lane, command, count }) => ({ lane: String(lane), command: String(command), count: Number(count) })),
@@ -30,7 +30,7 @@ export function followUpReads(participant: PostgresParticipant, writer: FencedWr
       }
     },
     async due(page) {
-      const [rows = [], [next] = []] = await read(...sql.duePage(page))
+      const [rows = [], [next] = []] = await read(page.isLookup === true ? 'lookup' : 'query', ...sql.duePage(page))
       const last = rows.at(-1)
       const bytes = last === undefined ? 0 : Number(last['before']) + Buffer.byteLength(String(last['body']))
       return {
@@ -39,7 +39,7 @@ export function followUpReads(participant: PostgresParticipant, writer: FencedWr
         nextDue: next === undefined ? null : Number(next['due']),
       }
     },
-    countDue: async (page) => Number((await read(sql.countDueFollowUps(page)))[0]?.[0]?.['count']),
-    list: async (filter) => sql.followUpsIn((await readWithRetry(() => read(sql.listFollowUps(filter))))[0] ?? []),
+    countDue: async (page) => Number((await read('lookup', sql.countDueFollowUps(page)))[0]?.[0]?.['count']),
+    list: async (filter) => sql.followUpsIn((await readWithRetry(() => read('lookup', sql.listFollowUps(filter))))[0] ?? []),
   }
 }

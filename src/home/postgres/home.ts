@@ -7,8 +7,12 @@
  *
  *   begin    BEGIN, an advisory lock that contains the epoch, and a lookup of the ids that may already exist (outcomes.ts)
  *   commit   outcomes, commands, events, the fence (fenced-writer.ts) and COMMIT
+ *
+ * Reads that callers or operators can cause are *lookups*. They share a part of the pool, so the batch loop and the writes
+ * never wait for a connection behind them.
  */
 import { randomInt } from 'node:crypto'
+import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { decisionPart } from '../../databases/postgres/system-tables/statements.ts'
 import { publish } from '../../std/diagnostics.ts'
@@ -129,6 +133,7 @@ export class PostgresHome implements DecidingHome {
   readonly #expiry: OutcomeExpiry
   readonly #unfinished: UnfinishedBatches
   readonly #runQuery: RunQuery = (parts) => this.#read(...parts)
+  readonly #runLookup: RunQuery = (parts) => this.#lookup(...parts)
   #batch: DecidingBatch | null = null
 
   constructor({ participant, identity, lock, writer, interrupted, lastAttempted, unfinished, sealed }: StartState, options: HomeOptions) {
@@ -145,7 +150,7 @@ export class PostgresHome implements DecidingHome {
       change: (followUps, position) =>
         this.#writeBetweenBatches(async (changes) => ({ result: changes.changeFollowUps(followUps), position })),
     }
-    this.history = historyReads(this.#runQuery, () => writer.row.rotation)
+    this.history = historyReads(this.#runLookup, () => writer.row.rotation)
     this.#app = app
     this.#participant = participant
     this.#names = new Set(databases.map(({ name }) => name))
@@ -278,7 +283,7 @@ export class PostgresHome implements DecidingHome {
       this.#writer.throwIfFailed()
       branch = await this.#writer.begin(rowWaitMs)
       const ownBranch = branch
-      const known = await this.#lookUp(branch, ids, mayDefer)
+      const known = await this.#readKnownIds(branch, ids, mayDefer)
       this.#lifetime.throwIfClosed()
       this.#batch = new PostgresBatch({
         participant: this.#participant,
@@ -317,7 +322,7 @@ export class PostgresHome implements DecidingHome {
    * Sends a batch's first request to PostgreSQL, which looks up the batch's command ids. Sends more requests if the
    * lookups do not fit into one.
    */
-  async #lookUp(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
+  async #readKnownIds(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
     const { row, counts } = this.#writer
     const pendingParts = [
       holdEpochLock(this.#lock, row.epoch),
@@ -343,15 +348,15 @@ export class PostgresHome implements DecidingHome {
     return this.#sealed.find(ids, runQuery).then(async (old) => new Map([...old, ...(await this.#outcomes.find(ids, runQuery))]))
   }
 
-  async outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>> {
+  async outcomes(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, StoredOutcome>> {
     this.#writer.throwIfFailed()
-    return this.#findOutcomes(ids, this.#runQuery)
+    return this.#findOutcomes(ids, purpose === 'loop' ? this.#runQuery : this.#runLookup)
   }
 
   async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
     this.#writer.throwIfFailed()
     if (this.#writer.counts.waiting === 0) return new Map()
-    const [rows] = await this.#read(sql.knownAmong(ids))
+    const [rows] = await this.#lookup(sql.knownAmong(ids))
     return new Map([...sql.knownIn(rows)].map(([id, { position: _, ...known }]) => [id, known]))
   }
 
@@ -360,7 +365,7 @@ export class PostgresHome implements DecidingHome {
     const { lastEvent: _, ...cached } = this.#writer.counts
     const counts = { ...noCounts, ...cached, outcomes: outcomeCountOf(this.#writer.row.rotation) }
     if (counts.waiting === 0) return counts
-    const [first] = await this.#read(sql.oldestCommand())
+    const [first] = await this.#lookup(sql.oldestCommand())
     return { ...counts, oldestAcceptedAt: sql.entriesIn(first)[0]?.acceptedAt ?? null }
   }
 
@@ -377,17 +382,17 @@ export class PostgresHome implements DecidingHome {
   }
 
   async deadLetters({ after, limit, bytesMax }: DeadLetterPage): Promise<DeadLetter[]> {
-    const [rows] = await this.#read(sql.deadLetters(after, limit, bytesMax))
+    const [rows] = await this.#lookup(sql.deadLetters(after, limit, bytesMax))
     return sql.deadLettersIn(rows)
   }
 
   async deadLetterBytes(positions: readonly number[]): Promise<Map<number, number>> {
-    const [rows] = await this.#read(sql.deadLetterBytes(positions))
+    const [rows] = await this.#lookup(sql.deadLetterBytes(positions))
     return new Map(rows.map(({ position, bytes }) => [Number(position), Number(bytes)]))
   }
 
   async deadLetter(position: number): Promise<DeadLetter | null> {
-    const [rows] = await this.#read(sql.deadLetterAt(position))
+    const [rows] = await this.#lookup(sql.deadLetterAt(position))
     return sql.deadLettersIn(rows)[0] ?? null
   }
 
@@ -419,8 +424,8 @@ export class PostgresHome implements DecidingHome {
 
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null> {
     return this.#write(async (changes) => {
-      const deadLetter = await this.deadLetter(position)
-      return { result: deadLetter === null ? null : { key: deadLetter.key, blocked: await this.#drop(changes, deadLetter) } }
+      const [deadLetter] = sql.deadLettersIn((await this.#read(sql.deadLetterAt(position)))[0])
+      return { result: deadLetter === undefined ? null : { key: deadLetter.key, blocked: await this.#drop(changes, deadLetter) } }
     })
   }
 
@@ -465,7 +470,7 @@ export class PostgresHome implements DecidingHome {
   async deadEvents({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadItem[]> {
     this.#writer.throwIfFailed()
     if (this.#writer.counts.deadEvents === 0) return []
-    const [rows] = await this.#read(sql.deadEvents(after, limit))
+    const [rows] = await this.#lookup(sql.deadEvents(after, limit))
     return sql.deadEventsIn(rows)
   }
 
@@ -533,10 +538,18 @@ export class PostgresHome implements DecidingHome {
    * Reads committed data. Retries if the server is briefly unavailable, because a caller that requests an outcome
    * prefers a delay to an error.
    */
-  #read(...parts: Parameters<PostgresParticipant['query']>[0]): Promise<Rows> {
+  #read(...parts: PipelineStatement[]): Promise<Rows> {
+    return this.#rowsOf(() => this.#participant.query(parts))
+  }
+
+  #lookup(...parts: PipelineStatement[]): Promise<Rows> {
+    return this.#rowsOf(() => this.#participant.lookup(parts))
+  }
+
+  #rowsOf(query: () => Promise<readonly Result[]>): Promise<Rows> {
     return readWithRetry(async () => {
       this.#writer.throwIfFailed()
-      return (await this.#participant.query(parts)).map(({ rows }) => rows) as unknown as Rows
+      return (await query()).map(({ rows }) => rows) as unknown as Rows
     })
   }
 

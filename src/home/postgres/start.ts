@@ -24,7 +24,7 @@ import { readSealedHomes } from './sealed-outcomes.ts'
 import * as sql from './statements.ts'
 import { initialRotation, parseRotation } from './table-rotation.ts'
 
-/** One connection is for the batch, and the others are for concurrent queries. */
+/** One connection is for the batch, and the others are for lookups. The pool adds two, which remain for other work. */
 const connectionsMax = 4
 /** The maximum time for which a node that is paused in the middle of a takeover can block the other nodes, in milliseconds. */
 const idleMsMax = 1_000

@@ -71,7 +71,7 @@ export class FollowUpInspection {
     // The merged lanes are complete only up to the first place at which the page of a lane has ended early.
     let end: StoredFollowUp | undefined
     for (const lane of [...followUps.loaded.lanes.keys()]) {
-      const due = await home.followUps.due({ ...page, lane })
+      const due = await home.followUps.due({ ...page, lane, isLookup: true })
       const last = due.rows.at(-1)
       if (due.isFull && last !== undefined && (end === undefined || byTime(last, end) < 0)) end = last
       rows = [...rows, ...due.rows].sort(byTime).filter((row, index) => index <= limit && byTime(row, end ?? row) <= 0)
