@@ -78,9 +78,9 @@ const unreadMsMax = 200
  * owner only forwards them to the authenticator.
  *
  * The limit must let a query survive crashes that a command causes. With the default `retries`, one command can crash
- * the owner five times.
+ * the owner eight times.
  */
-const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 8, watch: 8 }
+const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 11, watch: 11 }
 /** See `limitsResends`. */
 const commandAttemptsMax = 3
 

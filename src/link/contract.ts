@@ -70,7 +70,7 @@ export interface CommandMessage extends Sender {
    * the id before it refuses the command for any reason. Only the code that resends commands sets this flag.
    */
   readonly again: boolean
-  /** True if the command was in the running batch when the previous owner crashed or hung. Such a command is applied alone. */
+  /** True if the command was in the running batch when the previous owner crashed or hung. See `owner/failures/suspects.ts`. */
   readonly suspect: boolean
 }
 
