@@ -178,7 +178,7 @@ groups:
         keep_firing_for: 30s
         labels: { severity: warning }
         annotations:
-          summary: "A node of {{ $labels.app_name }} has no HTTP connections left, and closes new ones."
+          summary: "A node of {{ $labels.app_name }} has no HTTP connections left, and refuses new ones."
           action: "Find the client that holds the connections (ss -tn), raise --connections-max, or add a node."
 
       - alert: HeadraceRowHeld

@@ -82,7 +82,12 @@ export const edgeTable = Object.freeze({
 export const serverTable = Object.freeze({
   port: number(8080, 0, 65_535, 'The TCP port. 0 picks a free port.'),
   headerBytesMax: number(16 * KiB, KiB, MiB, "Maximum size of a request's URL and headers. A larger request gets 431 headers-too-large."),
-  connectionsMax: number(10_000, 1, 1_000_000, 'Maximum number of open connections. Further connections are closed.'),
+  connectionsMax: number(
+    25_000,
+    1,
+    1_000_000,
+    'Maximum number of open connections. Keep it above inFlightMax. A request on a further connection gets 503 connections-full. Several edges divide a value that you set, but each edge gets the whole default.',
+  ),
   headersTimeoutMs: number(10_000, 10, timerMsMax, "Timeout for receiving a request's headers. A slower request gets 408 request-timeout."),
   requestTimeoutMs: number(
     30_000,

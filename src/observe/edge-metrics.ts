@@ -2,7 +2,6 @@
  * The metrics for alerts that only an edge can provide: its connections, its failed requests, and the state of its
  * owner while the owner does not respond.
  */
-import type { Server } from 'node:net'
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client'
 import { commitAgeGauge, hasOwnerGauge } from './health-metrics.ts'
 
@@ -39,7 +38,10 @@ export function createFailureTimer(registry: Registry, now: () => number = () =>
  * Registers the connection gauges. With several edges, the edge with the fewest free connections is reported, because
  * each edge enforces its own limit. A server without `maxConnections` gets no such gauges.
  */
-export function addConnectionGauges(registry: Registry, server: Server): void {
+export function addConnectionGauges(
+  registry: Registry,
+  server: { readonly maxConnections: number; getConnections(done: (error: Error | null, count: number) => void): void },
+): void {
   if (!Number.isFinite(server.maxConnections)) return
   const common = { registers: [registry], aggregator: 'min' as const }
   const help = 'Maximum number of open connections per edge.'

@@ -2,11 +2,14 @@
  * Tests invalid requests from untrusted clients. Each request gets a stable error code and a message that says what to
  * do, and no command is accepted.
  */
+import { once } from 'node:events'
 import { gzipSync } from 'node:zlib'
 import { request } from 'node:http'
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
+import { limitTable } from '../../src/app/options.ts'
+import { serverTable } from '../../src/edge/options.ts'
 import { errorTable, HeadraceError } from '../../src/index.ts'
 import { type TestResponse, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -251,21 +254,68 @@ describe('a slow client', () => {
 })
 
 describe('connection limits', () => {
-  test('connections above connectionsMax are closed, and the existing connections keep working', async () => {
-    const { url } = await startShop({ server: { connectionsMax: 2 } })
-    const openClients = [await rawClient(url), await rawClient(url)]
-    for (const client of openClients) client.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
-    for (const client of openClients) await client.until(/alive/)
-    const dropped = await rawClient(url)
-    dropped.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
-    dropped.socket.on('end', () => dropped.socket.end())
-    await dropped.closed
-    expect(dropped.received).toBe('')
-    for (const client of openClients) {
-      client.received = ''
-      client.send('GET /livez HTTP/1.1\r\nhost: a\r\n\r\n')
-      await client.until(/alive/)
+  const livez = 'GET /livez HTTP/1.1\r\nhost: a\r\n\r\n'
+  const order = (body = '{}'): string =>
+    postHead('/commands/echo.any', { ...key, 'content-type': 'application/json', 'content-length': String(body.length) }) + body
+
+  async function startFullShop(server = {}) {
+    const { url, app } = await startShop({ server: { connectionsMax: 1, ...server } })
+    const admitted = await rawClient(url)
+    admitted.send(livez)
+    await admitted.until(/alive/)
+    const send = async (text: string) => {
+      const client = await rawClient(url)
+      client.socket.on('end', () => client.socket.end())
+      client.send(text)
+      return client
     }
+    return { url, app, admitted, send }
+  }
+
+  test('the default of connectionsMax carries inFlightMax requests', () => {
+    expect(serverTable.connectionsMax.default).toBeGreaterThan(limitTable.inFlightMax.default)
+  })
+
+  test.each([
+    ['a command', order()],
+    ['the first of several pipelined commands', order().repeat(3)],
+    ['a command that is still being sent', order(' '.repeat(20_000_000))],
+  ])('beyond connectionsMax, %s gets 503 without a reset, and the other connections keep working', async (_, text) => {
+    const { app, admitted, send } = await startFullShop()
+    const refused = await send(text)
+    expect(await once(refused.socket, 'close')).toEqual([false])
+    expect(refused.received).toMatch(/^HTTP\/1\.1 503 .*retry-after: 1\r\n.*connection: close\r\n.*"code":"connections-full".*\}$/s)
+    expect((await app.link.outcome({ command: 'echo.any', tenant: 'default', id: 'k1' })).state).toBe('unknown')
+    admitted.send(order())
+    await admitted.until(/committed/)
+  })
+
+  test.each([
+    ['a health check is served', 'GET /readyz HTTP/1.1\r\nhost: a', /^HTTP\/1\.1 200 .*"ready"/s],
+    ['the metrics show it', 'GET /metrics HTTP/1.1\r\nhost: a', /\nheadrace_http_connections_left\S* 0\n/],
+    ['a HEAD request gets no body', 'HEAD /queries/a HTTP/1.1\r\nhost: a', /^HTTP\/1\.1 503 [^{]*$/],
+    [
+      'a watcher is told to reconnect',
+      'GET /queries/a HTTP/1.1\r\nhost: a\r\naccept: text/event-stream',
+      /^HTTP\/1\.1 200 .*retry: .*connections-full/s,
+    ],
+  ])('beyond connectionsMax, %s, and the connection is closed', async (_, head, expected) => {
+    const client = await (await startFullShop()).send(`${head}\r\n\r\n`)
+    await client.closed
+    expect(client.received).toMatch(expected)
+  })
+
+  test('beyond connectionsMax, a silent connection is closed after headersTimeoutMs', async () => {
+    await (await (await startFullShop({ headersTimeoutMs: 200 })).send('')).until(/^HTTP\/1\.1 408/)
+  })
+
+  test('a crowd beyond connectionsMax is held back, and gets the place of a connection that closes', async () => {
+    const { url, admitted, send } = await startFullShop()
+    await Promise.all(Array.from({ length: 150 }, () => rawClient(url)))
+    const held = await send(order())
+    await (await send(livez)).closed
+    admitted.socket.destroy()
+    expect(await held.until(/\}$/)).toContain('committed')
   })
 
   test('keep-alive connections may stay idle for 75 seconds, longer than load balancers keep them', async () => {

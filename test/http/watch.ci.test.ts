@@ -71,7 +71,7 @@ test('a permanent refusal has its status, and a transient refusal is a stream', 
 })
 
 test('watchers have their own limit, and leave all connections to commands', async () => {
-  const { url, server } = await served({}, { watchersMax: 5, connectionsMax: 2, eventStreamsMax: 1 })
+  const { url, metric } = await served({}, { watchersMax: 5, connectionsMax: 2, eventStreamsMax: 1 })
   const streams = []
   for (let count = 0; count < 6; count++) streams.push(await openStream(url, 'a'))
   const [first, last] = [streams[0], streams[5]]
@@ -79,7 +79,8 @@ test('watchers have their own limit, and leave all connections to commands', asy
   expect((await post(`${url}/commands/score.add`, { name: 'a' }, { 'idempotency-key': '1' })).status).toBe(200)
   await poll(() => first?.points).toEqual([0, 1])
   for (const { response } of streams) response.destroy()
-  await poll(() => server.fastify.server.maxConnections).toBe(2)
+  await poll(() => metric('headrace_watchers')).toBe(0)
+  expect((await call(`${url}/metrics`)).text).toMatch(/^headrace_http_connections_left\S* [01]$/m)
 })
 
 test('a client that leaves before its first result frees its slots, also those of pipelined requests', async () => {

@@ -6,6 +6,8 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
 import { post, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { freePort } from '../../src/dev-servers/test-support/servers.ts'
+import { serverTable } from '../../src/edge/options.ts'
+import { rawClient } from '../http/raw.ts'
 import { nextPart, partsOf } from './processes.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -37,6 +39,23 @@ describe('--edges 2', () => {
     process.kill(other, 0)
     expect(await nextPart(pid, 'edge', other)).not.toBe(killed)
     expect(await node.stop()).toMatchObject({ code: 0 })
+  })
+
+  test('divides connectionsMax, refuses further connections with 503, and gives each edge the whole default', async () => {
+    const limitOf = async (url: string) =>
+      /^headrace_http_connections_max\S* (\d+)/m.exec(await (await fetch(`${url}/metrics`)).text())?.[1]
+    const usual = await startNode(app, `${folder.path}/usual`, ['--edges', '2'])
+    expect(await limitOf(usual.url)).toBe(String(serverTable.connectionsMax.default))
+    await usual.stop()
+    const node = await startNode(app, `${folder.path}/full`, ['--edges', '2', '--connections-max', '4'])
+    const crowd = await Promise.all(Array.from({ length: 20 }, () => rawClient(node.url)))
+    for (const client of crowd) client.send('GET /openapi.json HTTP/1.1\r\nhost: a\r\n\r\n')
+    const statuses = await Promise.all(crowd.map(async (client) => (await client.until(/\r\n\r\n/)).slice(9, 12)))
+    expect(new Set(statuses)).toEqual(new Set(['200', '503']))
+    expect(statuses.filter((status) => status === '200').length).toBeLessThanOrEqual(4)
+    expect(await limitOf(node.url)).toBe('2')
+    for (const { socket } of crowd) socket.destroy()
+    await node.stop()
   })
 
   test('waits for the full drain delay before its edges stop', async () => {

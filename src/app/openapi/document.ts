@@ -141,6 +141,7 @@ function commandPath(command: AnyCommand, { security, codes }: RouteSecurity): J
           'overloaded',
           'rate-limited',
           'streams-full',
+          'connections-full',
           'queue-full',
           'queue-slow',
           'key-blocked',

@@ -2,7 +2,7 @@
  * The entry point of an edge process in a node that has several edges. The process serves HTTP on the node's port, and
  * forwards the requests to the node's owner.
  */
-import { edgeTable, serverTable } from '../../edge/options.ts'
+import { edgeTable } from '../../edge/options.ts'
 import { linkTo } from '../../process/node-processes.ts'
 import { runAsChild } from '../../process/child-runtime.ts'
 import type { NodePaths } from '../../process/paths.ts'
@@ -22,11 +22,15 @@ const sharedLimits = {
   bulkRequestsMax: edgeTable.bulkRequestsMax,
   eventStreamsMax: edgeTable.eventStreamsMax,
   watchersMax: edgeTable.watchersMax,
-  connectionsMax: serverTable.connectionsMax,
+  // The system spreads a burst of connections unevenly, so a share of the default would refuse a crowd that the node can serve.
+  connectionsMax: { default: undefined },
 }
 
 runAsChild<EdgeLaunchConfig>(async ({ paths, flags, edges }) => {
-  const shares = Object.entries(sharedLimits).map(([name, { default: value }]) => [name, Math.ceil(Number(flags[name] ?? value) / edges)])
+  const shares = Object.entries(sharedLimits).flatMap(([name, { default: value }]) => {
+    const total = flags[name] ?? value
+    return total === undefined ? [] : [[name, Math.ceil(Number(total) / edges)]]
+  })
   const link = linkTo(paths)
   const { limits } = await link.describe()
   const server = await serveEdge(

@@ -22,6 +22,7 @@ import type { NamedRequest } from '../routes/request-reply-types.ts'
 import { BufferedBulkBody } from '../bulk/request-body.ts'
 import type { ResolvedServerOptions } from '../options.ts'
 import { getQuery } from '../routes/queries.ts'
+import type { ConnectionLimit } from '../server/connection-limit.ts'
 import { FastPathConnection, type ConnectionHandler } from './connection.ts'
 import { type PlainRequest, parsePlainRequest } from './request-parser.ts'
 import { FastPathReply } from './reply.ts'
@@ -47,7 +48,7 @@ export class FastPath implements ConnectionHandler {
   #handingOver: FastPathConnection | null = null
 
   /** Takes over the incoming connections of `server`, which must not be listening yet. */
-  constructor(server: Server, edge: Edge, options: ResolvedServerOptions) {
+  constructor(server: Server, edge: Edge, options: ResolvedServerOptions, limit: ConnectionLimit) {
     const { headersTimeoutMs, socketTimeoutMs, idleTimeoutMs } = options
     this.inactivityMsMax = { new: Math.min(headersTimeoutMs, socketTimeoutMs), busy: socketTimeoutMs, resting: idleTimeoutMs + idleSlackMs }
     this.#server = server
@@ -58,7 +59,7 @@ export class FastPath implements ConnectionHandler {
     // The first 'connection' listener is the one that Node's HTTP server registered itself.
     const nodeListener = server.listeners('connection')[0] as (socket: Socket) => void
     this.#nodeListener = nodeListener.bind(server)
-    server.off('connection', nodeListener).on('connection', (socket: Socket) => this.#accept(socket))
+    server.off('connection', nodeListener).on('connection', (socket: Socket) => this.#accept(socket, limit))
     server.on('checkExpectation', (_request, response) => this.#onExpectation(response))
   }
 
@@ -67,8 +68,8 @@ export class FastPath implements ConnectionHandler {
     for (const connection of this.#connections) if (!connection.isBusy) connection.socket.destroy()
   }
 
-  #accept(socket: Socket): void {
-    if (isInstrumented(this.#server)) {
+  #accept(socket: Socket, limit: ConnectionLimit): void {
+    if (limit.isExcess(socket) || isInstrumented(this.#server)) {
       this.#nodeListener(socket)
       return
     }

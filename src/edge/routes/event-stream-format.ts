@@ -8,7 +8,7 @@ export const streamHeaders = {
   'x-accel-buffering': 'no',
 }
 
-export function wantsEvents({ method, raw }: Request): boolean {
+export function wantsEvents({ method, raw }: Pick<Request, 'method' | 'raw'>): boolean {
   return method === 'GET' && raw.headers.accept?.toLowerCase().includes('text/event-stream') === true
 }
 

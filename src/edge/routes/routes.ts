@@ -22,11 +22,13 @@ import { getOutcome } from './outcomes.ts'
 import { resolvePrefix, withServerVariables } from './prefix.ts'
 import { foreignProblem, knownError, problemOf, reportProblem, sendProblem } from './problem-document.ts'
 import { getQuery } from './queries.ts'
-import type { ServedApp } from '../contract.ts'
+import type { LimitedServer, ServedApp } from '../contract.ts'
 
 export interface RouteDependencies {
   readonly served: ServedApp
   readonly limits: EdgeLimits
+  /** Default: the `maxConnections` of the user's server. */
+  readonly connectionLimit?: LimitedServer
   /** The sockets from which a bulk request is being read. The server exempts them from its request timeout. */
   readonly bulkSockets: WeakSet<Socket>
   /** True if Headrace serves an index of its routes at the root of the prefix. */
@@ -40,9 +42,15 @@ export interface RouteDependencies {
 /** Registers all routes. `fastify` must be an encapsulated instance that serves no other routes. */
 export function registerRoutes(
   fastify: FastifyInstance,
-  { served, limits, bulkSockets, index, callersOnly, notFound }: RouteDependencies,
+  { served, limits, connectionLimit, bulkSockets, index, callersOnly, notFound }: RouteDependencies,
 ): Edge {
-  const edge = new Edge({ served, limits, server: fastify.server, log: fastify.log, prefix: fastify.prefix.replace(/\/$/, '') })
+  const edge = new Edge({
+    served,
+    limits,
+    server: connectionLimit ?? fastify.server,
+    log: fastify.log,
+    prefix: fastify.prefix.replace(/\/$/, ''),
+  })
   served.counts(() => edge.metricsJson())
   fastify.addHook('preClose', async () => edge.drain())
   addBodyParsers(fastify, edge, bulkSockets)

@@ -1,12 +1,7 @@
-/**
- * The maximum number of connections that wait to be accepted. The system may lower this limit. When another node stops,
- * its watchers would overflow the default of 511, and a balancer could then not connect for a command.
- */
-const backlogMax = 16_384
-
 /** Starts listening on a port, and turns a failure into an error message that an operator can act on. */
 import type { FastifyInstance } from 'fastify'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { listenBacklog } from '../../std/os/socket-limits.ts'
 
 export interface ListenOptions {
   readonly host: string
@@ -19,7 +14,7 @@ export interface ListenOptions {
 /** Starts listening and resolves with the server's URL. Throws 'listen-failed'. */
 export async function listen(server: Pick<FastifyInstance, 'listen'>, { host, port, text }: ListenOptions): Promise<string> {
   try {
-    return await server.listen({ host, port, backlog: backlogMax, listenTextResolver: (address) => `${text} ${address}` })
+    return await server.listen({ host, port, backlog: listenBacklog, listenTextResolver: (address) => `${text} ${address}` })
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
     const reason = code === 'EADDRINUSE' ? 'the port is in use' : code === 'EACCES' ? 'permission was denied' : `${code ?? error}`

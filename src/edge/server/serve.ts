@@ -25,6 +25,7 @@ import { logThrown } from '../../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { onListening } from './address.ts'
 import { clientErrorHandler } from './client-error.ts'
+import { ConnectionLimit } from './connection-limit.ts'
 import { Connections } from './connections.ts'
 import { checkConsoleOptions, type ConsoleOptions, registerConsoleBesideCallers } from '../console/options.ts'
 import type { Edge } from '../edge.ts'
@@ -72,6 +73,7 @@ export interface RunningServer {
 interface BuiltServer {
   readonly served: ServedApp
   readonly connections: Connections
+  readonly connectionLimit: ConnectionLimit
   readonly fastify: FastifyInstance
   readonly options: ResolvedServerOptions
   readonly edge: Promise<Edge>
@@ -122,7 +124,7 @@ function build(
     clientErrorHandler: clientErrorHandler(bulkSockets),
     frameworkErrors: handleAllErrors,
   })
-  fastify.server.maxConnections = options.connectionsMax
+  const connectionLimit = new ConnectionLimit(fastify.server, options.connectionsMax)
   const connections = new Connections(fastify.server)
   // Register this hook first, because a user's hook that throws prevents later hooks from running.
   fastify.addHook('preClose', async () => connections.startSweeping())
@@ -137,11 +139,19 @@ function build(
   }
   const edge = deferred<Edge>()
   fastify.register(async (scope) => {
-    const registered = registerRoutes(scope, { served, limits: options, bulkSockets, index: true, callersOnly, notFound: false })
+    const registered = registerRoutes(scope, {
+      served,
+      limits: options,
+      connectionLimit,
+      bulkSockets,
+      index: true,
+      callersOnly,
+      notFound: false,
+    })
     registerConsoleBesideCallers(scope, registered, console, operations)
     edge.resolve(registered)
   })
-  return { served, connections, fastify, options, edge: edge.promise }
+  return { served, connections, connectionLimit, fastify, options, edge: edge.promise }
 }
 
 /**
@@ -181,7 +191,7 @@ export async function serveWith(
   let operatorPort: OperatorPort | undefined
   try {
     await fastify.ready()
-    if (hasFastPath) built.connections.fastPath = new FastPath(fastify.server, await built.edge, options)
+    if (hasFastPath) built.connections.fastPath = new FastPath(fastify.server, await built.edge, options, built.connectionLimit)
     await served.load()
     if (operations !== undefined)
       operatorPort = await openOperatorPort(await built.edge, operations, {

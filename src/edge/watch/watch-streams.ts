@@ -1,5 +1,4 @@
 /** Serves the live queries of one edge: admits streams up to `watchersMax`, and refuses the others. */
-import type { Server } from 'node:net'
 import type { FastifyBaseLogger } from 'fastify'
 import type { Registry } from 'prom-client'
 import type { Sender } from '../../link/contract.ts'
@@ -9,7 +8,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Subscriptions } from '../../watch/subscriptions.ts'
 import type { IdentityCache } from '../admission/identity-cache.ts'
 import { StreamSlots } from '../admission/open-stream-limiter.ts'
-import type { ServedApp } from '../contract.ts'
+import type { LimitedServer, ServedApp } from '../contract.ts'
 import type { EdgeLimits } from '../options.ts'
 import { asHeadraceError, type Problem, reportProblem, sendProblem } from '../routes/problem-document.ts'
 import { parseQueryInput } from '../routes/query-input.ts'
@@ -29,7 +28,7 @@ export interface WatchStreamsDependencies {
   readonly served: ServedApp
   readonly limits: EdgeLimits
   readonly log: FastifyBaseLogger
-  readonly server: Server
+  readonly server: LimitedServer
   readonly identities: IdentityCache
   readonly registry: Registry
 }

@@ -101,6 +101,7 @@ export const errorTable = Object.freeze({
     'Too many streams are open',
     'Reopen the stream after Retry-After seconds, or request the outcome without waiting.',
   ),
+  'connections-full': entry(503, true, 'The node has too many open connections', 'Send the request again after Retry-After seconds.'),
   'queue-full': entry(503, true, 'The queue is full', 'Send the command again after Retry-After seconds.'),
   'queue-slow': entry(503, true, 'Commands would wait too long in the queue', 'Send the command again after Retry-After seconds.'),
   'key-blocked': entry(503, true, 'The key is blocked by a dead-lettered command', 'Redrive or drop the dead letter: headrace dlq ls.'),
