@@ -91,7 +91,18 @@ describe('headrace doctor', () => {
     const good = await headrace(['doctor', '--data', folder.path, '--json'])
     expect(good.code).toBe(0)
     expect(onlyDocument<{ ok: boolean; findings: { check: string }[] }>(good).findings.map(({ check }) => check)).toEqual(
-      expect.arrayContaining(['node', 'sqlite', 'fsync', 'open-files', 'clock', 'space', 'file-system', 'owner', 'databases']),
+      expect.arrayContaining([
+        'node',
+        'sqlite',
+        'fsync',
+        'open-files',
+        'listen-backlog',
+        'clock',
+        'space',
+        'file-system',
+        'owner',
+        'databases',
+      ]),
     )
 
     writeFileSync(join(folder.path, 'shop.sqlite'), 'x'.repeat(8192))

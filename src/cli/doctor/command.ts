@@ -3,13 +3,16 @@
  * reports the problems of a running node instead.
  */
 import { type Command, Option } from 'commander'
+import { resolveNumbers } from '../../app/options.ts'
+import { edgeTable, serverTable } from '../../edge/options.ts'
+import { readBacklogLimit, readOpenFilesLimit } from '../../std/os/socket-limits.ts'
 import { type Finding, type Level, type Report, reportOf } from '../../link/doctor-report-contract.ts'
 import { pluralize } from '../../std/text/format.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
 import { checkFileSystem, checkFolder, checkSpace, nearestExistingFolder, checkSync, measureSync } from './disk.ts'
 import { checkDatabases, checkOwner, checkPrivacy, readContents } from './databases.ts'
-import { checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite, readClock } from './machine.ts'
+import { checkBacklog, checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite, readClock } from './machine.ts'
 import { examineNode } from './running-node.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseAddress, dataOption } from '../shell/flags.ts'
@@ -27,6 +30,8 @@ interface Options {
 const help = `
 Measures real fsync calls on the disk that holds the data directory. If no node
 is running, also checks the databases in that directory. Changes nothing.
+Compares the system's limits with HEADRACE_CONNECTIONS_MAX and
+HEADRACE_WATCHERS_MAX, or with their defaults.
 
 With --url, queries a running node instead and reports its current problems,
 causes first. The report covers databases, nodes, locked rows, blocked keys,
@@ -94,7 +99,9 @@ async function examineMachine(dataDir: string): Promise<Finding[]> {
   const writable = folder.level === 'ok'
   const sync = checkSync(writable ? measureSync(nearestExistingFolder(dataDir)) : null)
   const sqlite = await checkSqlite()
-  const machine = [checkNode(), sqlite, checkMemory(), checkOpenFiles(), checkClock(before, readClock(), contents.newest)]
+  const limits = resolveNumbers({ connectionsMax: serverTable.connectionsMax, watchersMax: edgeTable.watchersMax }, {}, process.env)
+  const connections = [checkOpenFiles(readOpenFilesLimit(), limits), checkBacklog(readBacklogLimit(), limits)]
+  const machine = [checkNode(), sqlite, checkMemory(), ...connections, checkClock(before, readClock(), contents.newest)]
   const disk = [folder, checkPrivacy(dataDir, contents), checkSpace(dataDir), checkFileSystem(dataDir), sync]
   if (sqlite.level === 'error') return [...machine, ...disk]
   const owner = await checkOwner(dataDir)

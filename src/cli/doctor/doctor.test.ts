@@ -19,7 +19,8 @@ import { lockHome } from '../../home/sqlite/lock.ts'
 import { openSqliteHome } from '../../home/sqlite/start.ts'
 import { checkFileSystem, checkFolder, checkSpace, checkSync, measureSync } from './disk.ts'
 import { checkDatabases, checkOwner, readContents } from './databases.ts'
-import { checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite } from './machine.ts'
+import { readOpenFilesLimit } from '../../std/os/socket-limits.ts'
+import { checkBacklog, checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite } from './machine.ts'
 
 let folder: string
 
@@ -42,11 +43,24 @@ describe("the doctor's checks of the machine", () => {
   it('report a limit on open files that is too low', () => {
     const limits = (soft: string): string =>
       `Limit                     Soft Limit           Hard Limit           Units\nMax open files            ${soft}                 1048576              files\n`
-    expect(checkOpenFiles(limits('256')).level).toBe('error')
-    expect(checkOpenFiles(limits('4096'))).toMatchObject({ level: 'warn', remedy: expect.stringContaining('ulimit -n') as string })
-    expect(checkOpenFiles(limits('65536')).level).toBe('ok')
-    expect(checkOpenFiles(limits('unlimited')).level).toBe('ok')
-    expect(checkOpenFiles(null).level).toBe('info')
+    const check = (soft: string, connectionsMax = 25_000) =>
+      checkOpenFiles(readOpenFilesLimit(limits(soft)), { connectionsMax, watchersMax: 20_000 })
+    expect(check('256').level).toBe('error')
+    expect(check('20000')).toMatchObject({ level: 'warn', remedy: expect.stringContaining('ulimit -n 65536') as string })
+    expect(check('65536').level).toBe('ok')
+    expect(check('65536', 60_000)).toMatchObject({ level: 'warn', remedy: expect.stringContaining('ulimit -n 131072') as string })
+    expect(check('unlimited').level).toBe('ok')
+    expect(check('?').level).toBe('info')
+  })
+
+  it('report a listen backlog that is shorter than connectionsMax', () => {
+    const check = (backlog: number | null, connectionsMax = 25_000) => checkBacklog(backlog, { connectionsMax, watchersMax: 1 })
+    const remedy = expect.stringContaining('net.core.somaxconn=65535') as string
+    expect([check(128), check(4_096)]).toMatchObject([
+      { level: 'warn', remedy },
+      { level: 'info', remedy },
+    ])
+    expect([check(128, 100), check(65_535, 100_000), check(null)].map(({ level }) => level)).toEqual(['ok', 'ok', 'info'])
   })
 
   it('warn if there is too little memory', () => {

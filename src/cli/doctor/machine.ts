@@ -1,10 +1,15 @@
-/** The checks of `headrace doctor` for the machine: the Node.js version, SQLite, the limit on open files, memory and the clock. */
-import { readFileSync } from 'node:fs'
+/** The checks of `headrace doctor` for the machine: the Node.js version, SQLite, the limits on connections, memory and the clock. */
 import { availableParallelism } from 'node:os'
 import { formatBytes, formatCount } from '../../std/text/format.ts'
 import { memoryBytes } from '../../std/os/machine.ts'
+import { listenBacklog, reservedFiles } from '../../std/os/socket-limits.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { type Finding, finding } from '../../link/doctor-report-contract.ts'
+
+interface ConnectionLimits {
+  readonly connectionsMax: number
+  readonly watchersMax: number
+}
 
 const nodeVersionMin = [20, 20, 0] as const
 
@@ -49,33 +54,38 @@ export async function checkSqlite(): Promise<Finding> {
   }
 }
 
-/**
- * The recommended limit on open files. Each connection and each file uses one file descriptor, and the server allows
- * 10,000 connections.
- */
-const openFilesRecommended = 12_000
 const openFilesMin = 1_024
 
-export function checkOpenFiles(limits: string | null = readOrNull('/proc/self/limits')): Finding {
-  const match = /^Max open files\s+(\d+|unlimited)\s+(\d+|unlimited)/m.exec(limits ?? '')
-  if (match === null) return finding('open-files', 'info', 'this system does not report its limit')
-  const soft = match[1] === 'unlimited' ? Number.POSITIVE_INFINITY : Number(match[1])
-  const found = soft === Number.POSITIVE_INFINITY ? 'unlimited' : `${formatCount(soft)} allowed`
-  if (soft < openFilesMin)
-    return finding(
-      'open-files',
-      'error',
-      found,
-      `Raise the limit: run ulimit -n ${openFilesRecommended} before you start the node, or set LimitNOFILE=${openFilesRecommended} in the systemd unit.`,
-    )
-  if (soft < openFilesRecommended)
-    return finding(
-      'open-files',
-      'warn',
-      found,
-      `Enough for about ${formatCount(soft - 200)} connections; for more: ulimit -n ${openFilesRecommended}, or LimitNOFILE=${openFilesRecommended} in the systemd unit.`,
-    )
-  return finding('open-files', 'ok', found)
+/** Compares the limit on open files with the server's limits. Each connection takes one file descriptor. */
+export function checkOpenFiles(files: number | null, { connectionsMax, watchersMax }: ConnectionLimits): Finding {
+  if (files === null) return finding('open-files', 'info', 'this system does not report its limit')
+  const found = files === Number.POSITIVE_INFINITY ? 'unlimited' : `${formatCount(files)} allowed`
+  const needed = connectionsMax + watchersMax + reservedFiles
+  if (files > needed) return finding('open-files', 'ok', found)
+  // The margin is for the connections that get a refusal.
+  const advised = 2 ** Math.ceil(Math.log2(needed * 1.25))
+  return finding(
+    'open-files',
+    files < openFilesMin ? 'error' : 'warn',
+    `${found}, but connectionsMax is ${formatCount(connectionsMax)} and watchersMax is ${formatCount(watchersMax)}`,
+    `Connections beyond the limit on files are closed without a response. Run ulimit -n ${advised} before you start the node, or set LimitNOFILE=${advised} in the systemd unit.`,
+  )
+}
+
+/** The default of Linux since 5.4. */
+const backlogMin = 4_096
+
+/** Compares the system's limit on the listen backlog with the number of callers that may connect at once. */
+export function checkBacklog(backlog: number | null, { connectionsMax }: ConnectionLimits): Finding {
+  if (backlog === null) return finding('listen-backlog', 'info', 'this system does not report its limit')
+  const found = `${formatCount(backlog)} connections may wait to be accepted`
+  if (backlog >= Math.min(connectionsMax, listenBacklog)) return finding('listen-backlog', 'ok', found)
+  return finding(
+    'listen-backlog',
+    backlog < backlogMin ? 'warn' : 'info',
+    `${found}, but connectionsMax is ${formatCount(connectionsMax)}`,
+    `If more callers connect at once, some lose a second or more. Run sysctl -w net.core.somaxconn=${listenBacklog} before you start the node.`,
+  )
 }
 
 const memoryBytesMin = 512 * 1024 ** 2
@@ -134,12 +144,4 @@ export function checkClock(before: ClockReading, after: ClockReading, newestFile
       'Something sets the clock in steps; let NTP slew it.',
     )
   return finding('clock', 'ok', text)
-}
-
-function readOrNull(file: string): string | null {
-  try {
-    return readFileSync(file, 'utf8')
-  } catch {
-    return null
-  }
 }
