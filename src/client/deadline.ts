@@ -6,15 +6,17 @@ import { ioTimeout } from '../std/async/io-timeout.ts'
 
 export class Deadline {
   readonly #controller = new AbortController()
-  readonly ms: number
+  ms: number
   readonly #callerSignal: AbortSignal | undefined
-  readonly #cancelTimer: (() => void) | undefined
+  #cancelTimer: (() => void) | undefined
   #rejectWait: ((reason: unknown) => void) | undefined
   isExpired = false
   /** If true, the work continues after the deadline has expired, until `abort` is called. */
   keepsRunning: boolean
   /** True if `expireEarly` ended the wait before the timeout. */
   expiredEarly = false
+  /** Called at the timeout. Returns the number of milliseconds by which the timeout is extended. */
+  extension: (() => number) | undefined
 
   /**
    * `limitMs` may be `Infinity`. If `keepsRunning` is true, the timeout ends only the wait, and the work continues
@@ -26,10 +28,18 @@ export class Deadline {
     this.#callerSignal = callerSignal
     if (callerSignal?.aborted === true) this.abort()
     callerSignal?.addEventListener('abort', this.abort)
-    if (limitMs === Number.POSITIVE_INFINITY) return
-    this.#cancelTimer = ioTimeout(limitMs, () => {
+    if (limitMs !== Number.POSITIVE_INFINITY) this.#expireIn(limitMs)
+  }
+
+  #expireIn(ms: number): void {
+    this.#cancelTimer = ioTimeout(ms, () => {
+      const extraMs = this.extension?.() ?? 0
+      if (extraMs > 0) {
+        this.ms += extraMs
+        return this.#expireIn(extraMs)
+      }
       this.isExpired = true
-      if (keepsRunning) this.#rejectWait?.(undefined)
+      if (this.keepsRunning) this.#rejectWait?.(undefined)
       else this.abort()
     })
   }

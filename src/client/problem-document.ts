@@ -32,7 +32,14 @@ export function isServed({ status, text }: Reply): boolean {
 }
 
 /** The error codes with a 5xx status which guarantee that the request wrote nothing. */
-const notWrittenCodes: ReadonlySet<unknown> = new Set(['queue-full', 'queue-slow', 'key-blocked', 'identify-failed', 'not-ready'])
+const notWrittenCodes: ReadonlySet<unknown> = new Set([
+  'connections-full',
+  'queue-full',
+  'queue-slow',
+  'key-blocked',
+  'identify-failed',
+  'not-ready',
+])
 
 /** Returns true if a request may have taken effect although its reply contains no outcome. */
 export function mayHaveApplied(reply: Reply): boolean {

@@ -7,9 +7,9 @@
  * - **final response**: a retry would not change the result.
  * - **refused**: the node works but has no capacity. The request is retried after Retry-After, if the budget allows.
  * - **timed out**: the node is slow or hangs. The request is retried on a node that appears faster. The first timed-out
- *   attempt of a query keeps running concurrently with the later attempts, because each attempt starts the query from
- *   the beginning. An attempt of any call also keeps running if its node has become unresponsive (see
- *   `unresponsive-nodes.ts`). Sending such concurrent attempts is called hedging.
+ *   attempt keeps running concurrently with the later attempts, because a new attempt starts a query from the beginning,
+ *   and puts a command at the end of the waiting room. An attempt also keeps running if its node has become unresponsive
+ *   (see `unresponsive-nodes.ts`). Sending such concurrent attempts is called hedging.
  * - **failed**: the node cannot work or is unreachable. The node enters a cooldown, and the request is retried on
  *   another node. This retry does not use the budget, because a failed node receives only one probe request at a time.
  */
@@ -19,7 +19,7 @@ import { Deadline } from './deadline.ts'
 import { type Clock, type Node, NodeSelector, platformClock } from './node-selection.ts'
 import { isServed, mayHaveApplied, problemOf } from './problem-document.ts'
 import { RetryBudget } from './retry-budget.ts'
-import { UnresponsiveNodeDetector, type WatchedRequest } from './unresponsive-nodes.ts'
+import { UnresponsiveNodeDetector, type WatchedRequest, waitingMsMax } from './unresponsive-nodes.ts'
 
 export interface Request<Result> {
   readonly method: 'GET' | 'POST'
@@ -33,7 +33,8 @@ export interface Request<Result> {
   readonly read: (reply: Reply) => Result | undefined
   /**
    * If true, sends `Prefer: wait` so that the node responds with 202 before the attempt times out. The client can then
-   * distinguish a slow command from a node that hangs.
+   * distinguish a slow command from a node that hangs. The request may also be in the node's waiting room, so a shorter
+   * attempt is extended to `waitingMsMax` while its node is alive, or is the only node.
    */
   readonly prefersWait?: boolean
   /**
@@ -41,7 +42,7 @@ export interface Request<Result> {
    * the remaining time, so that time is left to try another node.
    */
   readonly replyMsMax?: number
-  /** If true, the first attempt that times out keeps running, and its reply is still accepted. Only for read-only requests. */
+  /** If true, the first attempt that times out keeps running, and its reply is still accepted. */
   readonly keepsRunning?: boolean
   /**
    * If set, the request is also sent to a second node when the first node becomes unresponsive. `isRefusal` returns
@@ -99,6 +100,9 @@ const probeMsMax = 3_000
  * node of the newest attempt.
  */
 const concurrentAttemptsMax = 3
+/** An attempt is extended in steps of this length, so that a node that dies meanwhile is noticed. */
+const extensionMs = 500
+const healthCheck = { method: 'GET', path: '/readyz', headers: {}, body: null } as const
 const pauseMsMin = 20
 const pauseMsMax = 1_000
 /**
@@ -113,6 +117,7 @@ export const isRetryableStatus = (status: number): boolean => retryableStatuses.
 /** The error codes which mean that the node works but has hit a limit. They count as refusals, not as node failures. */
 const limitErrorCodes: ReadonlySet<unknown> = new Set([
   'overloaded',
+  'connections-full',
   'queue-full',
   'queue-slow',
   'key-blocked',
@@ -134,8 +139,13 @@ export class RetryLoop {
     this.#nodes = new NodeSelector(options.urls, this.#clock)
     this.#budget = new RetryBudget(options.retryShare, this.#clock.now())
     const { now } = this.#clock
+    const isHealthy = async ({ url }: Node, deadline: Deadline): Promise<boolean> => {
+      const { status } = await sendRequest(options.fetch, url, healthCheck, deadline)
+      // A 4xx status also comes from a running node. Its health routes may be on another port, or may require a login.
+      return status > 0 && status < 500
+    }
     this.#detectors =
-      options.urls.length > 1 ? { command: new UnresponsiveNodeDetector(now), query: new UnresponsiveNodeDetector(now) } : null
+      options.urls.length > 1 ? { command: new UnresponsiveNodeDetector(now, isHealthy), query: new UnresponsiveNodeDetector(now) } : null
   }
 
   send<Result>(request: Request<Result>, limits: SendLimits): Promise<SendResult<Result>> {
@@ -267,9 +277,14 @@ export class RetryLoop {
     const shareMs = leftMs > timeoutMs / 4 ? leftMs / 2 : leftMs
     const ownMs = Math.min(shareMs, node.isProbing && this.#nodes.hasAvailable ? probeMsMax : replyMsMaxDefault)
     const limitMs = request.replyMsMax ?? ownMs
-    const outgoing = request.prefersWait === true ? { ...request, headers: { ...request.headers, prefer: preferOf(limitMs) } } : request
+    const extendedMs = request.prefersWait === true ? Math.max(limitMs, Math.min(leftMs, waitingMsMax)) : limitMs
+    const outgoing = request.prefersWait === true ? { ...request, headers: { ...request.headers, prefer: preferOf(extendedMs) } } : request
     const keepsRunning = request.keepsRunning === true && limitMs < leftMs
     const deadline = limitMs === Number.POSITIVE_INFINITY && signal === undefined ? null : new Deadline(limitMs, signal, keepsRunning)
+    if (deadline !== null && extendedMs > limitMs) {
+      const endAt = this.#clock.now() + extendedMs
+      deadline.extension = () => (this.#detectors?.command.isAlive(node) === false ? 0 : Math.min(extensionMs, endAt - this.#clock.now()))
+    }
     if (watch !== undefined) watch.deadline = deadline
     return sendRequest(this.#options.fetch, node.url, outgoing, deadline)
   }

@@ -1,4 +1,4 @@
-/** Tests the client with nodes that do not respond, on a fake clock. */
+/** Tests the client with nodes that fail their health checks and do not respond to calls, on a fake clock. */
 import { beforeEach, expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { createClient, type Fetch } from './index.ts'
@@ -26,6 +26,7 @@ function setUpClient(serve: (each: Attempt) => void = () => {}, urls = ['http://
         const text = JSON.stringify(code === undefined ? { id: headers['idempotency-key'], status: 'committed' } : { code })
         resolve({ status, headers: { get: () => null }, body: null, text: async () => text })
       }
+      if (url.endsWith('/readyz')) return respond(503, 'not-ready')
       attempts.push({ node: new URL(url).host, isQuery: method === 'GET', signal, respond })
       serve(attempts.at(-1) as Attempt)
     })

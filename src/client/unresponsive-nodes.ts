@@ -9,12 +9,20 @@
  * - If another node is serving requests, all pending requests are hedged.
  * - If no node is serving requests, the app may be slow or its database may be unavailable, and more requests would
  *   only add load. Only the oldest requests are hedged, as probes, because they have the least time left.
+ *
+ * A busy node is silent too, because commands wait in its waiting room for seconds. So a node that serves no commands
+ * first gets a health check, one for all of its requests. A node that passes gets up to `waitingMsMax`.
  */
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
-import type { Deadline } from './deadline.ts'
+import { Deadline } from './deadline.ts'
 import type { Node } from './node-selection.ts'
 
 const silentMsMax = 1_000
+/** How long a command may wait at a healthy node before the client sends it again. Twice the default of `waitingRoomMsMax`. */
+export const waitingMsMax = 10_000
+/** A health check counts as failed while its response is later than this. A full listen backlog delays it by a second. */
+const checkMsMax = 1_500
+const checkIntervalMs = 2_500
 /** Nodes that became unresponsive for the same reason are expected to recover within this many milliseconds of each other. */
 const recoverySpreadMs = 100
 const pollMs = 50
@@ -63,7 +71,16 @@ class NodeWaits {
    */
   otherServedAtMs: number | null = null
   probes = 0
+  servedAt = Number.NEGATIVE_INFINITY
+  /** The deadline of the health check that is in flight. */
+  check: Deadline | null = null
+  /** When the last health check was sent, as a duration of the node's silence. Null if this silence has had no check. */
+  checkedAtMs: number | null = null
+  hasPassed: boolean | null = null
 }
+
+/** Resolves to true if the node is healthy. */
+type HealthCheck = (node: Node, deadline: Deadline) => Promise<boolean>
 
 /**
  * Detects unresponsive nodes for one kind of request. Commands and queries need separate detectors, because a node that
@@ -71,13 +88,15 @@ class NodeWaits {
  */
 export class UnresponsiveNodeDetector {
   readonly #now: () => number
+  readonly #isHealthy: HealthCheck | undefined
   readonly #waits = new Map<Node, NodeWaits>()
   #count = 0
   #timer: ReturnType<typeof setTimeout> | undefined
   #hasServed = false
 
-  constructor(now: () => number) {
+  constructor(now: () => number, isHealthy?: HealthCheck) {
     this.#now = now
+    this.#isHealthy = isHealthy
   }
 
   /**
@@ -102,13 +121,22 @@ export class UnresponsiveNodeDetector {
     if (this.#waits.get(request.node)?.requests.delete(request) !== true || --this.#count > 0) return
     clearTimeout(this.#timer)
     this.#timer = undefined
+    for (const { check } of this.#waits.values()) check?.abort()
+  }
+
+  /** Returns true if the node has just served a request, or has passed its last health check. */
+  isAlive(node: Node): boolean {
+    const waits = this.#waits.get(node)
+    return waits !== undefined && (waits.hasPassed === true || this.#now() - waits.servedAt < silentMsMax)
   }
 
   /** Records that a node has served a request. A refusal does not count as served. */
   recordServed(node: Node): void {
     const waits = this.#waits.get(node)
-    if (waits !== undefined) waits.progress += 1
     this.#hasServed = true
+    if (waits === undefined) return
+    waits.progress += 1
+    waits.servedAt = this.#now()
   }
 
   readonly #poll = (): void => {
@@ -116,15 +144,30 @@ export class UnresponsiveNodeDetector {
     this.#timer = setTimeout(this.#poll, pollMs)
     const hasServed = this.#hasServed
     this.#hasServed = false
-    for (const waits of this.#waits.values()) {
+    for (const [node, waits] of this.#waits) {
       const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
-      if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0 })
+      if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0, checkedAtMs: null, hasPassed: null })
       // A response from another node suggests that only the silent node has a problem. Count such a response only after the
       // silence has lasted half of `silentMsMax`. An earlier response may already have been in transit when all nodes stopped
       // responding.
       else if (hasServed && silentMs >= silentMsMax / 2) waits.otherServedAtMs ??= silentMs
-      if (silentMs >= silentMsMax) this.#hedgeRequests(waits, silentMs)
+      if (silentMs >= silentMsMax / 2 && waits.requests.size > 0) this.#checkHealth(node, waits, silentMs)
+      const mayBeBusy = waits.checkedAtMs !== null && waits.hasPassed !== false && silentMs < waitingMsMax
+      if (silentMs >= silentMsMax && !mayBeBusy) this.#hedgeRequests(waits, silentMs)
     }
+  }
+
+  #checkHealth(node: Node, waits: NodeWaits, silentMs: number): void {
+    if (this.#isHealthy === undefined) return
+    const isFirst = waits.checkedAtMs === null
+    waits.checkedAtMs ??= silentMs
+    const ageMs = silentMs - waits.checkedAtMs
+    if (waits.check !== null && ageMs >= checkMsMax) waits.hasPassed = false
+    if (waits.check !== null || (!isFirst && ageMs < checkIntervalMs)) return
+    waits.checkedAtMs = silentMs
+    waits.check = new Deadline(waitingMsMax, undefined)
+    const record = (hasPassed: boolean): void => void Object.assign(waits, { check: null, hasPassed })
+    this.#isHealthy(node, waits.check).then(record, () => record(false))
   }
 
   #hedgeRequests(waits: NodeWaits, silentMs: number): void {

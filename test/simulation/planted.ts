@@ -66,8 +66,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'once/client': [
     [
       'client/retry-loop.js',
-      '{ ...request.headers, prefer: preferOf(limitMs) }',
-      `{ ...request.headers, 'idempotency-key': String(Math.random()), prefer: preferOf(limitMs) }`,
+      '{ ...request.headers, prefer: preferOf(extendedMs) }',
+      `{ ...request.headers, 'idempotency-key': String(Math.random()), prefer: preferOf(extendedMs) }`,
     ],
   ],
   // Bug: the fence, which must refuse the commits of a replaced owner, checks nothing.

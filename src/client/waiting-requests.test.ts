@@ -1,0 +1,117 @@
+/** Tests the client with nodes whose waiting room delays commands for seconds, on a fake clock. */
+import { beforeEach, expect, test, vi } from 'vitest'
+import { afterTest } from '../../test/support/apps.ts'
+import { createClient, type Fetch } from './index.ts'
+import { refillPerSecond, reserveMax } from './retry-budget.ts'
+
+beforeEach(() => {
+  vi.useFakeTimers()
+  afterTest(() => void vi.useRealTimers())
+})
+
+/** A response, and its delay in milliseconds. Without a code, a command is committed. */
+type Response = readonly [ms: number, status: number, code?: string]
+
+interface Scene {
+  readonly nodes?: string
+  readonly calls?: number
+  readonly timeoutMs?: number
+  /** `n` counts the commands that have reached any node. */
+  readonly command: (node: string, n: number) => Response
+  readonly readyz?: (node: string, atMs: number) => Response
+}
+
+const never: Response = [3_600_000, 200]
+
+/** Makes all calls at once, and reports what the nodes saw. The first call goes to the node 'a'. */
+async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, readyz = () => [1, 200] }: Scene) {
+  const random = vi.spyOn(Math, 'random').mockReturnValue(0)
+  afterTest(() => random.mockRestore())
+  const startedAt = performance.now()
+  const seen = { commands: 0, closed: 0, polls: 0, checks: 0, lastMs: 0 }
+  const fetch: Fetch = (url, { headers, signal }) =>
+    new Promise((resolve) => {
+      const { host, pathname } = new URL(url)
+      const isCommand = pathname.startsWith('/commands/')
+      let response: Response = [1, 200]
+      if (isCommand) response = command(host, seen.commands++)
+      else if (pathname !== '/readyz') seen.polls += 1
+      else {
+        seen.checks += 1
+        response = readyz(host, performance.now() - startedAt)
+      }
+      const [ms, status, code] = response
+      const isPending = isCommand && status === 200 && ms > Number(headers['prefer']?.slice('wait='.length)) * 1_000
+      const outcome = { id: 'id', status: isPending ? 'pending' : 'committed' }
+      const text = JSON.stringify(code === undefined ? outcome : { code, retryAfter: 1 })
+      const onAbort = (): void => {
+        if (isCommand) seen.closed += 1
+      }
+      signal?.addEventListener('abort', onAbort)
+      setTimeout(() => {
+        signal?.removeEventListener('abort', onAbort)
+        resolve({ status: isPending ? 202 : status, headers: { get: () => null }, body: null, text: async () => text })
+      }, ms)
+    })
+  const client = createClient({ urls: [...nodes].map((name) => `http://${name}`), fetch, timeoutMs })
+  const ends = new Set<string>()
+  const end = ({ status, code }: { readonly status?: string; readonly code?: string }): void => {
+    ends.add(String(code ?? status))
+    seen.lastMs = performance.now() - startedAt
+  }
+  for (let n = 0; n < calls; n++) client.do.it({}, { id: 'id' }).then(end, end)
+  await vi.advanceTimersByTimeAsync(timeoutMs + 100)
+  return { ...seen, ends: [...ends] }
+}
+
+test.each([
+  ['a', 1, 200],
+  ['abc', 1, 200],
+  ['abc', 200, 200],
+  ['abc', 1, 404],
+])('commands that wait five seconds are sent once: nodes %s, %i calls, /readyz responds with %i', async (nodes, calls, status) => {
+  const seen = await run({ nodes, calls, command: () => [5_000, 200], readyz: () => [1_200, status] })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: calls, closed: 0, polls: 0 })
+  expect(seen.checks).toBeLessThanOrEqual(nodes === 'a' ? 0 : 2 * Math.min(calls, nodes.length))
+})
+
+test('commands stay on a node where they wait, although another node serves its commands', async () => {
+  const seen = await run({ calls: 100, command: (node, n) => [node === 'a' ? 5_000 : n * 40, 200] })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 100, closed: 0 })
+})
+
+test('no more commands are sent again after a late health check has passed', async () => {
+  const seen = await run({
+    calls: 200,
+    command: (node, n) => [node === 'a' ? 5_000 : n * 20, 200],
+    readyz: (_, atMs) => [atMs < 1_000 ? 1_560 : 1, 200],
+  })
+  expect(seen.commands).toBeLessThan(275)
+})
+
+test.each(['a', 'ab'])('a waiting command keeps its place beyond half of a short timeout: nodes %s', async (nodes) => {
+  const seen = await run({ nodes, timeoutMs: 7_000, command: () => [4_500, 200] })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 1, closed: 0 })
+})
+
+test('a command whose attempt times out keeps its connection while it is sent again', async () => {
+  const seen = await run({ nodes: 'a', command: (_, n) => (n === 0 ? [16_000, 200] : never) })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 2 })
+})
+
+test.each(['queue-slow', 'connections-full'])('a delayed %s is retried only within the budget, and leaves no doubt', async (code) => {
+  const seen = await run({ calls: 300, command: () => [1_500, 503, code] })
+  expect(seen).toMatchObject({ ends: [code], closed: 0 })
+  expect(seen.commands).toBeLessThanOrEqual(300 + reserveMax + 30 * refillPerSecond)
+})
+
+test.each<[string, Required<Scene>['readyz'], number]>([
+  ['is frozen', () => never, 2_200],
+  ['is not ready', () => [1, 503, 'not-ready'], 1_200],
+  ['freezes while the command waits', (_, atMs) => (atMs < 1_000 ? [1, 200] : never), 5_000],
+  ['is ready, but never serves the command', () => [1, 200], 10_200],
+])('a command moves on from a node that %s', async (_, readyz, msMax) => {
+  const seen = await run({ command: (node) => (node === 'a' ? never : [1, 200]), readyz })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 2 })
+  expect(seen.lastMs).toBeLessThan(msMax)
+})
