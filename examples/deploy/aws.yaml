@@ -1,6 +1,7 @@
 # An Application Load Balancer and a Network Load Balancer in front of the nodes.
 # Keep the one that you need, and register the nodes in its target group: manually,
 # or through an Auto Scaling group or an ECS service.
+# Before a sale, reserve capacity (LCUs), because a load balancer takes minutes to scale up.
 #   aws cloudformation deploy --template-file aws.yaml --stack-name shop --parameter-overrides …
 AWSTemplateFormatVersion: "2010-09-09"
 Parameters:

@@ -4,6 +4,8 @@ static_resources:
   listeners:
     - name: http
       address: { socket_address: { address: 0.0.0.0, port_value: 8000 } }
+      # For a crowd that connects at once. Each caller takes two open files, so also allow 65,536 files.
+      tcp_backlog_size: 65535
       filter_chains:
         - filters:
             - name: envoy.filters.network.http_connection_manager
@@ -40,7 +42,8 @@ static_resources:
     - name: headrace
       type: STRICT_DNS
       dns_refresh_rate: 1s
-      connect_timeout: 1s
+      # A crowd may overflow a node's listen backlog, and TCP then needs seconds to connect.
+      connect_timeout: 5s
       # LEAST_REQUEST would count the streams of live queries, and send most commands to the newest node.
       lb_policy: ROUND_ROBIN
       # With the defaults, 1,024 streams would block all commands. The nodes limit watchers and commands separately.

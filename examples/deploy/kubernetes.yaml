@@ -19,6 +19,9 @@ spec:
     spec:
       # Covers HEADRACE_DRAIN_DELAY_MS from the Dockerfile, plus time to finish in-flight requests.
       terminationGracePeriodSeconds: 75
+      # For a crowd that connects at once. The kubelet needs --allowed-unsafe-sysctls=net.core.somaxconn.
+      # securityContext:
+      #   sysctls: [{ name: net.core.somaxconn, value: "65535" }]
       initContainers:
         - name: migrate
           image: registry.example.com/shop:1

@@ -16,10 +16,13 @@ const openFilesMax = 524_288
 /** Returns the name of the watchers' backend or upstream. `--name` allows no hyphen, so no other app has this name. */
 export const watchersName = (name: string): string => `${name}-watchers`
 
+let inheritedLimit: number | undefined
+
 /** Returns the limit on open files that a balancer inherits from this process. */
 export function openFilesLimit(): number {
   if (process.platform === 'win32') return openFilesMax
-  return Math.min(Number(execFileSync('/bin/sh', ['-c', 'ulimit -n'], { encoding: 'utf8' })) || openFilesMax, openFilesMax)
+  inheritedLimit ??= Number(execFileSync('/bin/sh', ['-c', 'ulimit -n'], { encoding: 'utf8' })) || openFilesMax
+  return Math.min(inheritedLimit, openFilesMax)
 }
 
 /** A stream takes two sockets, so this limit leaves a third of the sockets for other requests. */

@@ -2,6 +2,7 @@
  * Tests HAProxy and nginx in front of fake nodes that respond with their own address. Checks which node receives each
  * request, and which configurations are refused.
  */
+import { spawn } from 'node:child_process'
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
@@ -10,7 +11,10 @@ import { findProgram } from '../../src/balance/balancer-process.ts'
 import { type RunningBalancer, configurationOf, startBalancer } from '../../src/balance/start.ts'
 import type { HeadraceError } from '../../src/std/errors/errors.ts'
 import { freePort, type Server, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
+import { main } from '../cli/headrace.ts'
+import { rawClient } from '../http/raw.ts'
 import { afterTest, codeOf, temporaryFolder } from '../support/apps.ts'
+import { poll } from '../support/concurrent.ts'
 import { FakeCluster, countResponders } from './fake-cluster.ts'
 import { startTestBalancer, describeBalancer, urls } from './balancer-suite.ts'
 
@@ -79,6 +83,30 @@ describe.skipIf(serverMissing('haproxy') !== null)(['a running HAProxy', serverM
     await expect.poll(() => held.length).toBe(2)
     for (const respond of held) respond()
     expect(await responders).toEqual(new Map([[only.address, 1]]))
+  })
+
+  it('keeps using a node whose new connections wait behind a crowd', async () => {
+    const nodes = await FakeCluster.start(2)
+    const { url } = await startTestBalancer({ program: 'haproxy', nodes: urls(nodes) })
+    const crowded = nodes.all[0] as FakeCluster['all'][0]
+    await poll(async () => (await countResponders(url, 20)).size).toBe(2)
+    crowded.isCrowded = true
+    // Both backends check the node, and three failed checks would mark it as down.
+    await poll(() => crowded.missedChecks).toBeGreaterThanOrEqual(7)
+    expect((await countResponders(url, 20)).size).toBe(2)
+  })
+
+  it('serves a crowd of keep-alive connections that exceeds its limit on open files', async () => {
+    const nodes = await FakeCluster.start(1)
+    const port = String(await freePort())
+    const url = `http://127.0.0.1:${port}`
+    const command = [process.execPath, main, 'balance', '--node', ...urls(nodes), '--port', port]
+    const child = spawn('/bin/sh', ['-c', 'ulimit -n 1024 && exec "$@"', 'sh', ...command], { stdio: ['ignore', 'ignore', 'inherit'] })
+    afterTest(() => child.kill())
+    await poll(() => countResponders(url, 1)).toEqual(new Map([[nodes.all[0]?.address, 1]]))
+    const crowd = await Promise.all(Array.from({ length: 800 }, () => rawClient(url)))
+    for (const client of crowd) client.send('GET / HTTP/1.1\r\nhost: a\r\n\r\n')
+    await Promise.all(crowd.map((client) => client.until(/^HTTP\/1.1 200/)))
   })
 
   it('is not changed if its socket lacks admin level, the backend is missing, or the socket does not exist', async () => {

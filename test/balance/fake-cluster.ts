@@ -25,6 +25,10 @@ export interface FakeNode {
   headers: IncomingHttpHeaders
   /** The number of open event streams. A stream sends the node's address as its only result. */
   streams: number
+  /** If true, new connections get no response to a health check, as if they waited behind a crowd. */
+  isCrowded: boolean
+  /** The number of health checks that the node has ignored because of `isCrowded`. */
+  missedChecks: number
   stop(): void
 }
 
@@ -44,9 +48,13 @@ export class FakeCluster {
   }
 
   async add(state: State = 'ready'): Promise<FakeNode> {
-    const server: Server = createServer({ maxHeaderSize: this.headerBytesMax }, ({ url, headers }, response) => {
+    const known = new WeakSet<object>()
+    const server: Server = createServer({ maxHeaderSize: this.headerBytesMax }, ({ url, headers, socket }, response) => {
       response.setHeader('content-type', 'application/json')
-      if (node.held !== null && url !== '/admin/nodes') {
+      if (!node.isCrowded) known.add(socket)
+      if (url === '/readyz' && !known.has(socket)) {
+        node.missedChecks++
+      } else if (node.held !== null && url !== '/admin/nodes') {
         if (url !== '/readyz') node.held.push(() => response.end(JSON.stringify(node.address)))
       } else if (url === '/readyz') {
         response.statusCode = node.ready ? 200 : 503
@@ -79,6 +87,8 @@ export class FakeCluster {
       held: null,
       headers: {},
       streams: 0,
+      isCrowded: false,
+      missedChecks: 0,
       stop: () => {
         server.close()
         server.closeAllConnections()

@@ -4,6 +4,7 @@
  * The other sections are needed when Headrace starts HAProxy itself.
  */
 import { formatAddress } from '../../std/net/address.ts'
+import { listenBacklog } from '../../std/os/socket-limits.ts'
 import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
 import { openFilesLimit, quotedRetryStream, watchersMaxFor, watchersName } from '../watchers.ts'
 
@@ -31,7 +32,10 @@ export function configuration(settings: BalancerSettings, endpoint: Endpoint, so
   const { name, algorithm } = settings
   const shared = backendDirectives(algorithm, targets)
   // HAProxy derives maxconn from the limit on open files, after it has reserved a socket for the health check of each slot.
-  const watchersMax = watchersMaxFor(openFilesLimit() - 2 * slotsMax)
+  const sockets = openFilesLimit() - 2 * slotsMax
+  const watchersMax = watchersMaxFor(sockets)
+  // A caller takes two sockets.
+  const nearlyFull = Math.floor((sockets / 2) * 0.8)
   const stream = 'content-type text/event-stream hdr cache-control no-store string'
   const errors = [502, 503, 504].map((status) => `  http-error status ${status} ${stream} ${quotedRetryStream('not-ready')}\n`)
   return `global
@@ -46,6 +50,9 @@ ${process.getuid?.() === 0 ? '  uid 65534\n  gid 65534\n' : ''}
 frontend ${name}
   mode http
   bind ${formatAddress(endpoint)}
+  backlog ${listenBacklog}
+  # Callers beyond maxconn wait in the backlog, so idle connections must make room. Keep this number at 80% of maxconn.
+  http-after-response set-header connection close if { fe_conn gt ${nearlyFull} }
   timeout client 130s
   timeout http-request 30s
   timeout http-keep-alive 60s
@@ -79,7 +86,8 @@ function backendDirectives(algorithm: BalancerSettings['algorithm'], targets: re
     assigned.map((target, index) => `  server ${prefix}${index + 1} ${line(target)}${suffix}\n`).join('') +
     (firstFreeSlot > slotsMax ? '' : `  server-template ${prefix} ${firstFreeSlot}-${slotsMax} ${unusedAddress} disabled${suffix}\n`)
   return `  mode http
-  timeout connect 1s
+  # A crowd may overflow a node's listen backlog, and TCP then needs seconds to connect.
+  timeout connect 5s
   timeout server 130s
 ${balanceDirectives(algorithm)}
   http-reuse always
@@ -92,7 +100,7 @@ ${balanceDirectives(algorithm)}
   option httpchk GET /readyz
   # A node that is not ready finishes its in-flight requests. Connections are closed only if the node does not respond.
   http-check expect status 200 error-status L7OKC
-  default-server check inter 1s fastinter 250ms fall 2 rise 1 on-marked-down shutdown-sessions
+  default-server check inter 1s fastinter 250ms fall 3 rise 1 on-marked-down shutdown-sessions
   # The nodes, and spare slots for nodes that join later.
 ${slots('n', '')}  # The same nodes as backups, used if all health checks fail. A node that is only slow can still respond.
   option allbackups

@@ -6,16 +6,21 @@
  * The states of a slot are: maint (free) → ready → drain → maint. A node that is shutting down stays in the drain state
  * for as long as it is listed. HAProxy's health checks detect a node that has only stopped responding, and HAProxy then
  * sends that node's requests to other nodes. The health checks continue in the drain state.
+ *
+ * Each of those checks opens a connection, so it may time out behind a crowd, and HAProxy would then close and resend all
+ * requests of a busy node. Therefore, each update also probes the nodes, and resets the failed checks of a ready node.
  */
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { hash32 } from '../../std/hash.ts'
 import { makeTemporaryFolder, writeFile } from '../../std/os/private-files.ts'
 import { formatAddress } from '../../std/net/address.ts'
 import type { Balancer, Endpoint, BalancerSettings, Target } from '../contract.ts'
 import { runProgram, findProgram, BalancerProcess } from '../balancer-process.ts'
+import { ReadinessProbe } from '../readiness.ts'
 import { watchersName } from '../watchers.ts'
 import { configuration } from './configuration.ts'
 import { RuntimeSocket, type Slot } from './runtime-socket.ts'
@@ -73,19 +78,31 @@ function createTargetSetter(socket: string, name: string): Balancer['setTargets'
   const [requests, watchers] = [new RuntimeSocket(socket, name), new RuntimeSocket(socket, watchersName(name))]
   const previousChecks: PreviousChecks = new Map()
   const previousWatcherChecks: PreviousChecks = new Map()
+  const probe = new ReadinessProbe()
+  /** The addresses of the nodes that have passed a probe since the last update. */
+  const passed = new Set<string>()
   return async (targets) => {
+    const healthy = new Set(passed)
+    passed.clear()
+    for (const target of targets) detach(probe.isReady(target).then((isReady) => isReady && passed.add(formatAddress(target))))
     try {
-      await applyTargets(requests, targets, previousChecks)
+      await applyTargets(requests, targets, previousChecks, healthy)
     } finally {
       // Too few slots in one backend must not leave the other backend out of date. The watchers' backend is optional.
-      if (await watchers.hasBackend()) await applyTargets(watchers, targets, previousWatcherChecks)
+      if (await watchers.hasBackend()) await applyTargets(watchers, targets, previousWatcherChecks, healthy)
     }
   }
 }
 
-async function applyTargets(runtime: RuntimeSocket, targets: readonly Target[], previousChecks: PreviousChecks): Promise<void> {
+async function applyTargets(
+  runtime: RuntimeSocket,
+  targets: readonly Target[],
+  previousChecks: PreviousChecks,
+  healthy: ReadonlySet<string>,
+): Promise<void> {
   const slots = await runtime.listSlots()
   const changes = changesOf(slots, targets, previousChecks)
+  for (const slot of slots) if (slot.state !== 'maint' && healthy.has(formatAddress(slot))) changes.unshift(`${slot.name} health up`)
   if (changes.length > 0) await runtime.setServers(changes)
   const missing = targets.filter(({ acceptsRequests }) => acceptsRequests).length - slots.length
   if (missing > 0)

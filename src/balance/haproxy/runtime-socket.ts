@@ -82,7 +82,9 @@ export class RuntimeSocket {
    * 'balancer-refused' if HAProxy's runtime socket lacks the permission to change servers.
    */
   async setServers(changes: readonly string[]): Promise<void> {
-    const withBackups = changes.flatMap((change) => (/^n\d+ (?!check-)/.test(change) ? [change, backupPrefix + change.slice(1)] : [change]))
+    const withBackups = changes.flatMap((change) =>
+      /^n\d+ (?!check-|health )/.test(change) ? [change, backupPrefix + change.slice(1)] : [change],
+    )
     const response = await this.#send(withBackups.map((change) => `set server ${this.#backend}/${change}`).join('; '))
     if (response.includes('Permission denied')) {
       throw new HeadraceError(

@@ -3,6 +3,7 @@
  * rest of the configuration is needed when Headrace starts nginx itself.
  */
 import { formatAddress } from '../../std/net/address.ts'
+import { listenBacklog } from '../../std/os/socket-limits.ts'
 import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
 import { openFilesLimit, quotedRetryStream, watchersMaxFor, watchersName } from '../watchers.ts'
 
@@ -21,9 +22,11 @@ export function upstream({ name, algorithm }: BalancerSettings, targets: readonl
       : `map $http_${header.toLowerCase().replaceAll('-', '_')} $${name}_key {\n  default $http_${header.toLowerCase().replaceAll('-', '_')};\n  "" $request_id;\n}\n\n`
   const method = header === null ? (algorithm === 'least-connections' ? '  least_conn;\n' : '') : `  hash $${name}_key consistent;\n`
   const servers = targets.map((target) => `  server ${formatAddress(target)} weight=${target.weight} max_fails=1 fail_timeout=1s;\n`)
+  // A batch completes thousands of requests at once. Closing their connections would use up the local ports.
+  const idleMax = Math.floor(workerConnections() / 6)
   const block = (upstreamName: string): string => `upstream ${upstreamName} {
   zone ${upstreamName} 256k;
-${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive 64;
+${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive ${idleMax};
 }
 `
   return `# Written by headrace balance, which rewrites this file when the nodes change.
@@ -63,7 +66,7 @@ export function server(settings: BalancerSettings, endpoint: Endpoint, include: 
 `
   return `limit_conn_zone $pid zone=${watchersName(name)}-count:256k;
 server {
-  listen ${formatAddress(endpoint)};
+  listen ${formatAddress(endpoint)} backlog=${listenBacklog};
   client_max_body_size 0;
   # Accept headers as large as the nodes accept, and with any name.
   large_client_header_buffers 2 ${headerBufferBytes(settings) / 1024}k;
@@ -80,7 +83,8 @@ server {
   # Pass the client address to the nodes.
   proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;
   proxy_buffering off;
-  proxy_connect_timeout 1s;
+  # A crowd may overflow a node's listen backlog, and TCP then needs seconds to connect.
+  proxy_connect_timeout 10s;
   proxy_read_timeout 75s;
   # Retry on another node if there is no response. A command id is applied only once, whichever node receives it.
   proxy_next_upstream error timeout non_idempotent;
