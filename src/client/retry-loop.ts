@@ -19,7 +19,7 @@ import { Deadline } from './deadline.ts'
 import { type Clock, type Node, NodeSelector, platformClock } from './node-selection.ts'
 import { isServed, mayHaveApplied, problemOf } from './problem-document.ts'
 import { RetryBudget } from './retry-budget.ts'
-import { UnresponsiveNodeDetector, type WatchedRequest, waitingMsMax } from './unresponsive-nodes.ts'
+import { type HealthCheck, UnresponsiveNodeDetector, type WatchedRequest, waitingMsMax } from './unresponsive-nodes.ts'
 
 export interface Request<Result> {
   readonly method: 'GET' | 'POST'
@@ -37,6 +37,8 @@ export interface Request<Result> {
    * attempt is extended to `waitingMsMax` while its node is alive, or is the only node.
    */
   readonly prefersWait?: boolean
+  /** Returns the request for this command's outcome, which serves as the health check of a silent node. */
+  readonly lookup?: () => Pick<Request<Result>, 'path' | 'headers'>
   /**
    * The timeout for one attempt, in milliseconds. Use `Infinity` if `fetch` enforces its own timeouts. Default: half of
    * the remaining time, so that time is left to try another node.
@@ -102,7 +104,6 @@ const probeMsMax = 3_000
 const concurrentAttemptsMax = 3
 /** An attempt is extended in steps of this length, so that a node that dies meanwhile is noticed. */
 const extensionMs = 500
-const healthCheck = { method: 'GET', path: '/readyz', headers: {}, body: null } as const
 const pauseMsMin = 20
 const pauseMsMax = 1_000
 /**
@@ -139,13 +140,8 @@ export class RetryLoop {
     this.#nodes = new NodeSelector(options.urls, this.#clock)
     this.#budget = new RetryBudget(options.retryShare, this.#clock.now())
     const { now } = this.#clock
-    const isHealthy = async ({ url }: Node, deadline: Deadline): Promise<boolean> => {
-      const { status } = await sendRequest(options.fetch, url, healthCheck, deadline)
-      // A 4xx status also comes from a running node. Its health routes may be on another port, or may require a login.
-      return status > 0 && status < 500
-    }
     this.#detectors =
-      options.urls.length > 1 ? { command: new UnresponsiveNodeDetector(now, isHealthy), query: new UnresponsiveNodeDetector(now) } : null
+      options.urls.length > 1 ? { command: new UnresponsiveNodeDetector(now), query: new UnresponsiveNodeDetector(now) } : null
   }
 
   send<Result>(request: Request<Result>, limits: SendLimits): Promise<SendResult<Result>> {
@@ -171,7 +167,7 @@ export class RetryLoop {
       const node = await this.#nodes.acquire(endAt, signal, unresponsiveNodes)
       if (node === null) return { result: undefined, reply: last ?? unsentReplyAfter(this.#nodes.lastFailure), inDoubt }
       const sentAt = now()
-      const watch = isWatched ? detector?.watch(node) : undefined
+      const watch = isWatched ? detector?.watch(node, this.#healthCheck(node, request)) : undefined
       let reply = await this.#exchange(node, request, endAt - sentAt, limits, watch)
       if (watch !== undefined) detector?.unwatch(watch)
       const result = readResult(request, reply)
@@ -287,6 +283,15 @@ export class RetryLoop {
     }
     if (watch !== undefined) watch.deadline = deadline
     return sendRequest(this.#options.fetch, node.url, outgoing, deadline)
+  }
+
+  #healthCheck<Result>(node: Node, { lookup }: Request<Result>): HealthCheck | undefined {
+    if (lookup === undefined) return undefined
+    return async (deadline) => {
+      const { status } = await sendRequest(this.#options.fetch, node.url, { method: 'GET', body: null, ...lookup() }, deadline)
+      // A 404 also comes from a running owner, which the command has not reached yet.
+      return status > 0 && status < 500
+    }
   }
 
   #backoffMs(attempt: number): number {

@@ -36,6 +36,7 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
   const storedId = unquoted(id)
   const read = (reply: Reply): ReturnType<typeof readOutcome> => readOutcome(reply, storedId)
   const endAt = performance.now() + timeoutMs
+  const lookup = () => ({ path: `/outcomes/${name}/${encodeURIComponent(storedId)}`, headers })
   let path = `/commands/${name}`
   let sent = await retryLoop.send(
     {
@@ -45,6 +46,7 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
       body,
       read,
       prefersWait: true,
+      lookup,
       keepsRunning: true,
       hedge: commandHedge,
     },
@@ -59,7 +61,7 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
     await pause(Math.min(sent.reply.retryAfterMs ?? pollMs, endAt - performance.now()), signal)
     const leftMs = endAt - performance.now()
     if (leftMs <= 0 || signal?.aborted === true) break
-    path = `/outcomes/${name}/${encodeURIComponent(storedId)}`
+    path = lookup().path
     sent = await retryLoop.send(
       { method: 'GET', path: path + query, headers, body: null, read, hedge: commandHedge },
       { timeoutMs: leftMs, signal },

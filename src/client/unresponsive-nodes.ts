@@ -11,7 +11,8 @@
  *   only add load. Only the oldest requests are hedged, as probes, because they have the least time left.
  *
  * A busy node is silent too, because commands wait in its waiting room for seconds. So a node that serves no commands
- * first gets a health check, one for all of its requests. A node that passes gets up to `waitingMsMax`.
+ * first gets a health check, one for all of its requests. The check asks for the outcome of the oldest command, so it
+ * also fails if the node cannot reach the owner. A node that passes gets up to `waitingMsMax`.
  */
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 import { Deadline } from './deadline.ts'
@@ -22,6 +23,8 @@ const silentMsMax = 1_000
 export const waitingMsMax = 10_000
 /** A health check counts as failed while its response is later than this. A full listen backlog delays it by a second. */
 const checkMsMax = 1_500
+/** The same limit while another node is serving requests, and is therefore the better choice. */
+const checkMsMaxBesideOthers = 500
 const checkIntervalMs = 2_500
 /** Nodes that became unresponsive for the same reason are expected to recover within this many milliseconds of each other. */
 const recoverySpreadMs = 100
@@ -47,6 +50,7 @@ const pollGapMsMax = 200
 /** A pending request that is monitored in order to detect an unresponsive node. */
 export interface WatchedRequest {
   readonly node: Node
+  readonly check: HealthCheck | undefined
   /** The request's deadline. It is expired early if the request's node is found to be unresponsive. */
   deadline: Deadline | null
   /**
@@ -80,7 +84,7 @@ class NodeWaits {
 }
 
 /** Resolves to true if the node is healthy. */
-type HealthCheck = (node: Node, deadline: Deadline) => Promise<boolean>
+export type HealthCheck = (deadline: Deadline) => Promise<boolean>
 
 /**
  * Detects unresponsive nodes for one kind of request. Commands and queries need separate detectors, because a node that
@@ -88,23 +92,21 @@ type HealthCheck = (node: Node, deadline: Deadline) => Promise<boolean>
  */
 export class UnresponsiveNodeDetector {
   readonly #now: () => number
-  readonly #isHealthy: HealthCheck | undefined
   readonly #waits = new Map<Node, NodeWaits>()
   #count = 0
   #timer: ReturnType<typeof setTimeout> | undefined
   #hasServed = false
 
-  constructor(now: () => number, isHealthy?: HealthCheck) {
+  constructor(now: () => number) {
     this.#now = now
-    this.#isHealthy = isHealthy
   }
 
   /**
    * Starts to monitor a request to `node`. The monitoring ends when `unwatch` is called, or when the request's deadline
    * is expired early because the node is unresponsive.
    */
-  watch(node: Node): WatchedRequest {
-    const request: WatchedRequest = { node, deadline: null, othersResponsive: false }
+  watch(node: Node, check?: HealthCheck): WatchedRequest {
+    const request: WatchedRequest = { node, check, deadline: null, othersResponsive: false }
     let waits = this.#waits.get(node)
     if (waits === undefined) {
       waits = new NodeWaits()
@@ -144,30 +146,31 @@ export class UnresponsiveNodeDetector {
     this.#timer = setTimeout(this.#poll, pollMs)
     const hasServed = this.#hasServed
     this.#hasServed = false
-    for (const [node, waits] of this.#waits) {
+    for (const waits of this.#waits.values()) {
       const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
       if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0, checkedAtMs: null, hasPassed: null })
       // A response from another node suggests that only the silent node has a problem. Count such a response only after the
       // silence has lasted half of `silentMsMax`. An earlier response may already have been in transit when all nodes stopped
       // responding.
       else if (hasServed && silentMs >= silentMsMax / 2) waits.otherServedAtMs ??= silentMs
-      if (silentMs >= silentMsMax / 2 && waits.requests.size > 0) this.#checkHealth(node, waits, silentMs)
+      if (silentMs >= silentMsMax / 2) this.#checkHealth(waits, silentMs)
       const mayBeBusy = waits.checkedAtMs !== null && waits.hasPassed !== false && silentMs < waitingMsMax
       if (silentMs >= silentMsMax && !mayBeBusy) this.#hedgeRequests(waits, silentMs)
     }
   }
 
-  #checkHealth(node: Node, waits: NodeWaits, silentMs: number): void {
-    if (this.#isHealthy === undefined) return
+  #checkHealth(waits: NodeWaits, silentMs: number): void {
+    const [oldest] = waits.requests
+    if (oldest?.check === undefined) return
     const isFirst = waits.checkedAtMs === null
     waits.checkedAtMs ??= silentMs
     const ageMs = silentMs - waits.checkedAtMs
-    if (waits.check !== null && ageMs >= checkMsMax) waits.hasPassed = false
+    if (waits.check !== null && ageMs >= (waits.otherServedAtMs === null ? checkMsMax : checkMsMaxBesideOthers)) waits.hasPassed = false
     if (waits.check !== null || (!isFirst && ageMs < checkIntervalMs)) return
     waits.checkedAtMs = silentMs
     waits.check = new Deadline(waitingMsMax, undefined)
     const record = (hasPassed: boolean): void => void Object.assign(waits, { check: null, hasPassed })
-    this.#isHealthy(node, waits.check).then(record, () => record(false))
+    oldest.check(waits.check).then(record, () => record(false))
   }
 
   #hedgeRequests(waits: NodeWaits, silentMs: number): void {

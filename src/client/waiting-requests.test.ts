@@ -18,27 +18,26 @@ interface Scene {
   readonly timeoutMs?: number
   /** `n` counts the commands that have reached any node. */
   readonly command: (node: string, n: number) => Response
-  readonly readyz?: (node: string, atMs: number) => Response
+  readonly lookup?: (node: string, atMs: number) => Response
 }
 
 const never: Response = [3_600_000, 200]
 
 /** Makes all calls at once, and reports what the nodes saw. The first call goes to the node 'a'. */
-async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, readyz = () => [1, 200] }: Scene) {
+async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, lookup = () => [1, 202] }: Scene) {
   const random = vi.spyOn(Math, 'random').mockReturnValue(0)
   afterTest(() => random.mockRestore())
   const startedAt = performance.now()
-  const seen = { commands: 0, closed: 0, polls: 0, checks: 0, lastMs: 0 }
+  const seen = { commands: 0, closed: 0, checks: 0, lastMs: 0 }
   const fetch: Fetch = (url, { headers, signal }) =>
     new Promise((resolve) => {
       const { host, pathname } = new URL(url)
       const isCommand = pathname.startsWith('/commands/')
       let response: Response = [1, 200]
       if (isCommand) response = command(host, seen.commands++)
-      else if (pathname !== '/readyz') seen.polls += 1
       else {
         seen.checks += 1
-        response = readyz(host, performance.now() - startedAt)
+        response = lookup(host, performance.now() - startedAt)
       }
       const [ms, status, code] = response
       const isPending = isCommand && status === 200 && ms > Number(headers['prefer']?.slice('wait='.length)) * 1_000
@@ -65,13 +64,13 @@ async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, ready
 }
 
 test.each([
-  ['a', 1, 200],
-  ['abc', 1, 200],
-  ['abc', 200, 200],
+  ['a', 1, 202],
+  ['abc', 1, 202],
+  ['abc', 200, 202],
   ['abc', 1, 404],
-])('commands that wait five seconds are sent once: nodes %s, %i calls, /readyz responds with %i', async (nodes, calls, status) => {
-  const seen = await run({ nodes, calls, command: () => [5_000, 200], readyz: () => [1_200, status] })
-  expect(seen).toMatchObject({ ends: ['committed'], commands: calls, closed: 0, polls: 0 })
+])('commands that wait five seconds are sent once: nodes %s, %i calls, the lookup responds with %i', async (nodes, calls, status) => {
+  const seen = await run({ nodes, calls, command: () => [5_000, 200], lookup: () => [1_200, status] })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: calls, closed: 0 })
   expect(seen.checks).toBeLessThanOrEqual(nodes === 'a' ? 0 : 2 * Math.min(calls, nodes.length))
 })
 
@@ -84,7 +83,7 @@ test('no more commands are sent again after a late health check has passed', asy
   const seen = await run({
     calls: 200,
     command: (node, n) => [node === 'a' ? 5_000 : n * 20, 200],
-    readyz: (_, atMs) => [atMs < 1_000 ? 1_560 : 1, 200],
+    lookup: (_, atMs) => [atMs < 1_000 ? 560 : 1, 200],
   })
   expect(seen.commands).toBeLessThan(275)
 })
@@ -105,13 +104,19 @@ test.each(['queue-slow', 'connections-full'])('a delayed %s is retried only with
   expect(seen.commands).toBeLessThanOrEqual(300 + reserveMax + 30 * refillPerSecond)
 })
 
-test.each<[string, Required<Scene>['readyz'], number]>([
+test.each<[string, Required<Scene>['lookup'], number]>([
   ['is frozen', () => never, 2_200],
   ['is not ready', () => [1, 503, 'not-ready'], 1_200],
   ['freezes while the command waits', (_, atMs) => (atMs < 1_000 ? [1, 200] : never), 5_000],
-  ['is ready, but never serves the command', () => [1, 200], 10_200],
-])('a command moves on from a node that %s', async (_, readyz, msMax) => {
-  const seen = await run({ command: (node) => (node === 'a' ? never : [1, 200]), readyz })
+  ['responds, but never serves the command', () => [1, 200], 10_200],
+])('a command moves on from a node that %s', async (_, lookup, msMax) => {
+  const seen = await run({ command: (node) => (node === 'a' ? never : [1, 200]), lookup })
   expect(seen).toMatchObject({ ends: ['committed'], commands: 2 })
   expect(seen.lastMs).toBeLessThan(msMax)
+})
+
+test('a command leaves a frozen node after a second while another node serves commands', async () => {
+  const seen = await run({ calls: 20, command: (node, n) => (node === 'a' ? never : [n < 20 ? n * 45 : 1, 200]), lookup: () => never })
+  expect(seen.ends).toEqual(['committed'])
+  expect(seen.lastMs).toBeLessThan(1_200)
 })

@@ -221,7 +221,11 @@ export class Loop {
       try {
         const known = await this.#append(chunk)
         const decided = known.filter((each) => each.known === 'decided').map(({ id }) => id)
-        backlog.persisted(chunk, known, decided.length === 0 ? new Map() : await this.#retryDuringOutage(() => home.outcomes(decided, 'loop')))
+        backlog.persisted(
+          chunk,
+          known,
+          decided.length === 0 ? new Map() : await this.#retryDuringOutage(() => home.outcomes(decided, 'loop')),
+        )
         writeHealth.recordWrite()
         publish('headrace:append', () => ({ app: definition.name, commands: chunk.length, ms: performance.now() - startedAt }))
         commands = commands.slice(chunk.length)
