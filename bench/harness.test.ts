@@ -50,6 +50,12 @@ describe('rounds', () => {
     expect(figure?.rounds).toBe(3)
   })
 
+  test('follow no warm-up round if the comparison turns it off', async () => {
+    const log: string[] = []
+    await run({ unit: '', warmUp: false, contenders: { a: scriptedContender([1, 1, 1], log, 'a') }, figures: [] }, { rounds: 2 })
+    expect(log).toEqual(['a0', 'a1', 'close a'])
+  })
+
   test('rotate the order so that each contender runs first equally often', () => {
     expect([0, 1, 2, 3].map((round) => rotateForRound(['a', 'b', 'c'], round).join(''))).toEqual(['abc', 'bca', 'cab', 'abc'])
   })
@@ -78,6 +84,15 @@ describe('a figure', () => {
     expect(await run(target, { rounds: 3 })).toEqual([
       { name: 'rate', value: 20, unit: 'orders/s', goal: 20, goalIs: 'at least', met: true, median: 20, min: 10, max: 30, rounds: 3 },
     ])
+  })
+
+  test('that reports the largest measurement misses its goal if a single round does', async () => {
+    const target = comparison({
+      unit: 'refusals',
+      contenders: { a: scriptedContender([0, 0, 7, 0]) },
+      figures: [{ name: 'refused', of: 'a', largest: true, goal: { atMost: 0 } }],
+    })
+    expect(await run(target, { rounds: 3 })).toMatchObject([{ value: 7, median: 0, met: false }])
   })
 
   test('of two contenders reports the ratio of their medians, and the spread of the per-round ratios', async () => {

@@ -70,7 +70,12 @@ interface FigureBase {
 
 /** Defines a reported result: either a measurement of one contender, or the ratio between two contenders. */
 export type FigureOptions<Name extends string> =
-  | (FigureBase & { readonly of: Name; readonly unit?: string })
+  | (FigureBase & {
+      readonly of: Name
+      readonly unit?: string
+      /** If true, the figure is the largest measurement instead of the median, for a count of failures that no round may have. */
+      readonly largest?: boolean
+    })
   | (FigureBase & { readonly ratio: readonly [Name, Name] })
 
 export interface Comparison<Name extends string = string> {
@@ -80,6 +85,8 @@ export interface Comparison<Name extends string = string> {
   readonly figures: readonly FigureOptions<NoInfer<Name>>[]
   /** The number of rounds for this comparison, for example if a round takes long. Default: the number of rounds of the whole run. */
   readonly rounds?: number
+  /** False leaves out the warm-up round, for contenders that warm up when they open, or that must be cold. Default: true. */
+  readonly warmUp?: boolean
 }
 
 export interface Bench {
@@ -160,7 +167,7 @@ async function compare(name: string, target: Comparison, options: RunOptions): P
       await mkdir(directory, { mode: 0o700 })
       opened.push({ name: contenderName, contender: await open({ directory, quick, signal }), samples: [] })
     }
-    for (let index = -1; index < rounds; index++) {
+    for (let index = target.warmUp === false ? 0 : -1; index < rounds; index++) {
       for (const each of rotateForRound(opened, index)) {
         signal.throwIfAborted()
         // Collect the garbage of the previous contender first, so that the collection does not slow down the next contender.
@@ -201,7 +208,8 @@ function draw(figure: FigureOptions<string>, unit: string, samples: ReadonlyMap<
   const values = of(subject, take)
   const measured = spread(values)
   const ratio = 'ratio' in figure ? of(figure.ratio[1], take) : null
-  const value = ratio === null ? measured.median : measured.median / spread(ratio).median
+  const own = 'of' in figure && figure.largest === true ? measured.max : measured.median
+  const value = ratio === null ? own : measured.median / spread(ratio).median
   const first = samples.get(subject)?.[0]
   const goal = figure.goal ?? null
   return {
