@@ -3,13 +3,13 @@
  * `headrace start`, with PostgreSQL a millisecond away. After each turn, every watcher must have the result of a fresh
  * query. The benchmark needs the same programs as distance.bench.ts. BENCH_GROUP selects lag, memory or orders.
  */
-import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createClient } from 'headrace/client'
 import { openOnPostgres, type StartServer, startHeadrace } from './distance/contenders.ts'
 import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
 import { shop } from './distance/workloads.ts'
 import { runWrk } from './distance/wrk.ts'
+import { residentBytes } from './embedded/load.ts'
 import { bench, type ContenderFactory, comparison, inLanes, type Round, recordLatencies, type Sample, shared } from './harness.ts'
 import type app from './watch/app.ts'
 import { openWatchers, stockOf, type Watchers } from './watch/watchers.ts'
@@ -75,13 +75,6 @@ const orders: Measure = async (url, watchers, keys, { quick, signal }) => {
   const load = { url, route: '/commands/order.tables', connections: 256, seconds: quick ? 0.2 : secondsPerTurn(5), signal }
   const { perSecond, p50Ms, p99Ms } = await runWrk({ ...load, settings: shop(keys).settings })
   return { value: perSecond, p50Ms, p99Ms, updateMs: ((performance.now() - startedAt) * watcherCount) / watchers.updates }
-}
-
-/** Returns the resident memory of a process and its descendants, in bytes. */
-function residentBytes(pid: number): number {
-  const own = Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1_024
-  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').match(/\d+/g) ?? []
-  return children.map(Number).reduce((sum, child) => sum + residentBytes(child), own)
 }
 
 /** Each round starts a new node, because a process keeps the memory that earlier watchers have used. */

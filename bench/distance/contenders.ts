@@ -14,7 +14,7 @@ import { type Database, distantPostgres, withClient } from './postgres.ts'
 import type { Workload } from './workloads.ts'
 import { runWrk } from './wrk.ts'
 
-type Sums = Readonly<Record<string, unknown>>
+export type Sums = Readonly<Record<string, unknown>>
 
 interface Running {
   readonly url: string
@@ -103,15 +103,16 @@ export function headraceOnPostgres(workload: Workload): Contenders {
   return contendersOf(workload, (workplace) => openOnPostgres(workload, startHeadrace(workload.app), workplace))
 }
 
+export const startPool: StartServer = async (databaseUrl) => {
+  const { child, message } = await forkChild<{ url: string }>('../distance/pool.ts', [databaseUrl])
+  return { child, url: message.url }
+}
+
 export function poolOnPostgres(workload: Workload): Contenders {
-  const startPool: StartServer = async (databaseUrl) => {
-    const { child, message } = await forkChild<{ url: string }>('../distance/pool.ts', [databaseUrl])
-    return { child, url: message.url }
-  }
   return contendersOf(workload, (workplace) => openOnPostgres(workload, startPool, workplace))
 }
 
-function withSqlite<Result>(file: string, work: (database: InstanceType<typeof DatabaseSync>) => Result): Result {
+export function withSqlite<Result>(file: string, work: (database: InstanceType<typeof DatabaseSync>) => Result): Result {
   const database = new DatabaseSync(file)
   try {
     return work(database)

@@ -145,4 +145,5 @@ route('tpcc.order', newOrderInput, newOrder)
 route('tpcc.payment', paymentInput, payment)
 
 process.once('disconnect', () => process.exit())
-process.send?.({ url: await server.listen({ port: 0, host: '127.0.0.1' }) })
+// The listen backlog is the same as Headrace's, so that a crowd waits equally long for its connections.
+process.send?.({ url: await server.listen({ port: 0, host: '127.0.0.1', backlog: 16_384 }) })

@@ -91,3 +91,9 @@ export function childrenOf(pid: number): number[] {
   const text = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim()
   return text === '' ? [] : text.split(' ').map(Number)
 }
+
+/** Returns the resident memory of a process and its descendants, in bytes. */
+export function residentBytes(pid: number): number {
+  const own = Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) * 1_024
+  return childrenOf(pid).reduce((sum, child) => sum + residentBytes(child), own)
+}
