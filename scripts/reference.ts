@@ -8,6 +8,7 @@ import type { NumberOption } from '../src/std/options/bounds.ts'
 import { coordinatorLimitTable } from '../src/transaction/coordinator/options.ts'
 import { orchestratorLimitTable } from '../src/transaction/orchestrator/options.ts'
 import { enginesPage } from './engines-page.ts'
+import { spikeChart } from './pictures/spike-chart.ts'
 import { throughputChart } from './pictures/throughput-chart.ts'
 import { writePathDiagram } from './pictures/write-path-diagram.ts'
 
@@ -25,6 +26,7 @@ export function pages(): Page[] {
     { file: 'docs/reference/options.md', text: optionsPage() },
     { file: 'docs/reference/component-options.md', text: componentOptionsPage() },
     { file: 'docs/images/write-path.svg', text: writePathDiagram() },
+    { file: 'docs/images/spike.svg', text: spikeChart() },
     { file: 'docs/images/throughput.svg', text: throughputChart() },
   ]
 }

@@ -1,5 +1,5 @@
-/** Draws the headline figures. They are read from the benchmarks page, so the chart cannot disagree with that page. */
-import { readFileSync } from 'node:fs'
+/** Draws the rates of Headrace and of the pool under a steady load. */
+import { benchmarkTable, numberIn } from './benchmark-tables.ts'
 import { box, type Colour, picture, pictureWidth, text } from './svg.ts'
 
 const plot = { left: 190, top: 76, width: 500, rowHeight: 54 }
@@ -13,17 +13,15 @@ interface Row {
 }
 
 function readRows(): Row[] {
-  const page = readFileSync(new URL('../../docs/reference/benchmarks.md', import.meta.url), 'utf8')
-  const [, table] = /^\| workload \| connections \| `tables` \| pool \|.*\n.*\n((?:\|.*\n)+)/m.exec(page) ?? []
-  if (table === undefined) throw new Error('The benchmarks page has no table that compares `tables` with the pool.')
-  const numberIn = (cell: string): number => Number.parseFloat(cell.replaceAll(',', ''))
-  return table
-    .trimEnd()
-    .split('\n')
-    .map((line) => {
-      const [, workload = '', connections = '', headrace = '', pool = '', ratio = ''] = line.split(/ *\| */)
-      return { workload, connections, headrace: numberIn(headrace), pool: numberIn(pool), ratio: numberIn(ratio).toFixed(1) }
-    })
+  return benchmarkTable('| workload | connections | `tables` | pool |').map(
+    ([workload = '', connections = '', headrace = '', pool = '', ratio = '']) => ({
+      workload,
+      connections,
+      headrace: numberIn(headrace),
+      pool: numberIn(pool),
+      ratio: numberIn(ratio).toFixed(1),
+    }),
+  )
 }
 
 export function throughputChart(): string {
