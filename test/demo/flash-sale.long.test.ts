@@ -106,6 +106,7 @@ describe('headrace demo flash-sale', () => {
 
   it('leaves the server running without --once, prints working curl commands, and stops the server on Ctrl-C', async () => {
     const running = spawnHeadrace(['demo', 'flash-sale', '--orders', '200', '--kill', '1', '--seed', '5'])
+    await running.line(/crowd +100 orders at once; the last buyer waited [\d.]+ m?s$/)
     await running.line(/speed +[\d,]+ orders\/s between the kills$/)
     await running.line(/Verdict: it all adds up/)
     await running.line(/Ctrl-C stops the server/)

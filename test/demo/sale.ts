@@ -12,6 +12,7 @@ export interface Sale {
   readonly duplicated: number
   readonly oversold: number
   readonly halfWritten: number
+  readonly crowd: { readonly orders: number; readonly lastWaitMs: number }
   readonly kills: number
   readonly partitions?: readonly { readonly orders: number }[]
   readonly throughput: number

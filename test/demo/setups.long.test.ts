@@ -68,6 +68,7 @@ describe('the flash sale passes its consistency checks', { timeout: 300_000 }, (
       if (check !== undefined) expect(sale.checks.map(({ name }) => name)).toContain(check)
       expect(sale).toMatchObject({ ok: true, ...figures })
       expect(sale.accepted).toBeGreaterThan(0)
+      expect(sale.crowd.orders).toBe(sale.orders / 2)
       expect(sale.partitions?.filter(({ orders }) => orders > 0).length).toBe(partitions)
       expect(sale.partitions?.reduce((sum, { orders }) => sum + orders, 0) ?? sale.orders).toBe(sale.orders)
       expect(ended.code).toBe(0)

@@ -14,6 +14,10 @@ The demo sends the orders over HTTP, a tenth of them twice with the same
 Idempotency-Key, and kills the server during the sale. Then it reads the three
 databases with its own SQL and compares them with the responses it received.
 
+The sale opens with a crowd: its buyers connect, and then all order at once.
+The crowd places at most half of the orders, and is smaller if the machine
+allows fewer connections. The kills follow when the crowd has been served.
+
 Without --once, the server then stays up, and the demo prints the address of its
 console. A light stream of orders continues for an hour.
 
@@ -34,7 +38,7 @@ node that owns a partition.
 With --queue, the orders go through RabbitMQ, PostgreSQL or a separate SQLite
 file before they are applied. With --queue kafka, the orders are published to a
 broker that the demo starts, and only their outcomes are requested over HTTP.
-Kafka needs Node.js 22.22, Java 17 and Maven.
+That sale has no crowd. Kafka needs Node.js 22.22, Java 17 and Maven.
 
 Examples:
   headrace demo flash-sale
@@ -60,9 +64,14 @@ export function addDemo(program: Command): void {
     .description('send orders over HTTP to an app with three databases, kill the server, and check every order')
     .option('--orders <n>', 'number of orders', integerParser(1, 2_000_000), 10_000)
     .option('--skus <n>', 'number of SKUs; the first is the hot SKU', integerParser(1, 100_000), 10)
-    .option('--stock <n>', 'units of each SKU (default: about half of the demand)', integerParser(0, 1_000_000_000))
+    .option(
+      '--stock <n>',
+      'units of each SKU (default: enough for the crowd and half of the later orders)',
+      integerParser(0, 1_000_000_000),
+    )
     .option('--buyers <n>', 'number of buyers', integerParser(1, 1_000_000), 1_000)
-    .option('--connections <n>', 'number of concurrent connections that send orders', integerParser(1, 10_000), 64)
+    .option('--crowd <n>', 'number of orders that open the sale at once', integerParser(0, 15_000), 5_000)
+    .option('--connections <n>', 'number of concurrent connections that send the other orders', integerParser(1, 10_000), 64)
     .option('--nodes <n>', 'number of nodes that accept orders', integerParser(1, 16), 1)
     .option('--partitions <n>', 'number of partitions, each with its own owner', integerParser(1, 16), 1)
     .addOption(new Option('--balancer <program>', 'put this balancer in front of the nodes').choices(['haproxy', 'nginx']))

@@ -1,7 +1,7 @@
 /**
- * Runs the whole flash sale demo. It starts the nodes as separate processes, creates the stock and the wallets, and
- * sends the orders while it kills nodes. Then it fetches the outcomes again, reads the databases, and verifies the
- * results.
+ * Runs the whole flash sale demo. It starts the nodes as separate processes, creates the stock and the wallets, and opens
+ * the sale with a crowd. It sends the remaining orders while it kills nodes. Then it fetches the outcomes again, reads
+ * the databases, and verifies the results.
  */
 import { createRandom } from '../../std/random.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
@@ -10,6 +10,7 @@ import { type LoadResult, runLoad } from '../load/load-generator.ts'
 import { bulkSender, type Sender, singleSender } from '../load/request-senders.ts'
 import { type LoadSummary, ResponseStatistics } from '../load/response-statistics.ts'
 import { createTransport, type Transport } from '../load/transport.ts'
+import { crowdSizeMax, gatherCrowd } from './crowd.ts'
 import { readSale, type SaleState } from './read-sale-state.ts'
 import { roundRobin, type Kill, NodeKiller } from './node-killer.ts'
 import { allowsPartitions, allowsSeveralNodes, setUpDatabases, type DatabaseSetup, startsServers } from './database-setup.ts'
@@ -30,6 +31,7 @@ export interface FlashSaleOptions extends SaleOptions {
   /** The path of the app's file. */
   readonly app: string
   readonly dataDir: string
+  readonly crowd: number
   readonly connections: number
   /** The number of nodes. If there are several nodes, they share a home database in PostgreSQL. */
   readonly nodes: number
@@ -69,6 +71,7 @@ export interface FlashSaleListener {
     balancer: SaleBalancer | null,
   ): void
   stocked(ms: number): void
+  crowdServed(crowd: CrowdReport): void
   ordering(progress: FlashSaleProgress): void
   ordered(): void
   checking(): void
@@ -83,6 +86,7 @@ export interface FlashSaleResult {
   readonly verdict: Verdict
   readonly state: SaleState
   readonly load: LoadSummary
+  readonly crowd: CrowdReport
   /** The number of orders per second while no process was down. Null if no order received a response in that time. */
   readonly throughputBetweenKills: number | null
   readonly kills: readonly Kill[]
@@ -92,6 +96,13 @@ export interface FlashSaleResult {
   readonly databaseKills: readonly Kill[]
   readonly queue: QueueSetup
   readonly queueKills: readonly Kill[]
+}
+
+export interface CrowdReport {
+  /** The number of orders that were sent at once. The machine's limits can make it smaller than the option `crowd`. */
+  readonly orders: number
+  /** The time from the opening of the sale until the last of these orders had its response. */
+  readonly lastWaitMs: number
 }
 
 export interface PartitionReport {
@@ -134,20 +145,22 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
     const readyMs = await nodes.open()
     if (options.balancer !== undefined) balancer = await openBalancer(options.balancer, nodes, (error) => crash.abort(error))
     listener.started(nodes, plan, readyMs, databases, queue, balancer)
-    const openedTransport = createTransport({
-      urls: balancer === null ? nodes.urls : [balancer.url],
-      connections: options.connections,
-      requestTimeoutMs,
-    })
+    const urls = balancer === null ? nodes.urls : [balancer.url]
+    const openedTransport = createTransport({ urls, connections: options.connections, requestTimeoutMs })
     transport = openedTransport
     listener.stocked(await seedStockAndWallets(transport, plan, signal))
 
     const ownersBefore = await nodes.partitionOwners(spreadMsMax)
     const record = new OrderRecords(plan.orders)
     const statistics = new ResponseStatistics()
+    const ledger = { plan, record, statistics, signal }
+    const crowd = await sendCrowd(ledger, urls, options)
+    listener.crowdServed(crowd)
+
+    const remaining = plan.orders - crowd.orders
     // The demo finishes killing processes before the rolling restart begins, so that any request that fails during the restart
     // can be attributed to the restart.
-    const killedUntil = options.rollingRestart ? Math.floor(plan.orders / 2) : plan.orders
+    const killedUntil = options.rollingRestart ? Math.floor(remaining / 2) : remaining
     const killer = new NodeKiller(nodes, options.kills, killedUntil, random.fork('kills'))
     const databaseKiller = new NodeKiller(roundRobin(databases.servers), options.databaseKills, killedUntil, random.fork('database kills'))
     const queueKiller = new NodeKiller(queue.server ?? roundRobin([]), options.queueKills, killedUntil, random.fork('queue kills'))
@@ -161,17 +174,16 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
       ? new RollingRestart({ nodes, setExcluded, startAtCount: killedUntil, waitForKills, signal })
       : null
     listener.ordering({ nodes, statistics, killer, databaseKiller, queueKiller, restart })
-    const { connections, seed } = options
     const sender = queue.sender?.(transport) ?? singleSender(transport, { command: 'order.buy' })
     const orderedAt = performance.now()
-    const loadResult = await sendOrders({ sender, plan, record, statistics, killers, restart, signal, connections, seed })
+    const loadResult = await sendOrders(ledger, { sender, first: crowd.orders, killers, restart, connections: options.connections })
     await waitForKills()
     await restart?.settled()
     listener.ordered()
     signal.throwIfAborted()
 
     // A rolling restart slows the orders on purpose, so only the responses before the restart count towards the measured throughput.
-    const times = [orderedAt, ...record.completedAt.toSorted().subarray(0, killedUntil)]
+    const times = [orderedAt, ...record.completedAt.subarray(crowd.orders).toSorted().subarray(0, killedUntil)]
     const kills = killers.flatMap((each) => each.kills)
 
     listener.checking()
@@ -195,7 +207,8 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
       plan,
       verdict,
       state,
-      load: statistics.summary(loadResult),
+      load: statistics.summary({ ...loadResult, commands: plan.orders, elapsedMs: crowd.lastWaitMs + loadResult.elapsedMs }),
+      crowd,
       throughputBetweenKills: rateBetweenKills(times, kills),
       kills: killer.kills,
       partitions,
@@ -292,48 +305,81 @@ async function putAll(transport: Transport, signal: AbortSignal, command: string
     )
 }
 
-interface SendOrdersOptions {
-  readonly sender: Sender
+/** The orders of the sale, and the places where their responses are recorded. */
+interface Ledger {
   readonly plan: SalePlan
   readonly record: OrderRecords
   readonly statistics: ResponseStatistics
-  readonly killers: readonly NodeKiller[]
-  readonly restart: RollingRestart | null
   readonly signal: AbortSignal
-  readonly connections: number
-  readonly seed: number
 }
 
-function sendOrders({
-  sender,
-  plan,
-  record,
-  statistics,
-  killers,
-  restart,
-  signal,
-  connections,
-  seed,
-}: SendOrdersOptions): Promise<LoadResult> {
+/** Sends the first orders of the plan at once. */
+async function sendCrowd(
+  { plan, record, statistics, signal }: Ledger,
+  urls: readonly string[],
+  options: FlashSaleOptions,
+): Promise<CrowdReport> {
+  const size = Math.min(options.crowd, crowdSizeMax(options.connections * urls.length, options.balancer !== undefined))
+  const crowd = await gatherCrowd({ urls, size, requestTimeoutMs, signal })
+  try {
+    if (crowd.size === 0) return { orders: 0, lastWaitMs: 0 }
+    const { elapsedMs } = await runLoad({
+      sender: crowd.sender,
+      next: (index) => JSON.stringify(orderInput(plan, index)),
+      idOf: orderId,
+      commandsMax: crowd.size,
+      connections: crowd.size,
+      repeat: 0,
+      random: createRandom(0),
+      retryForMs,
+      signal,
+      onResponse: (completed) => {
+        record.add(completed)
+        statistics.add(completed)
+      },
+      onRetry: (response) => statistics.addRetry(response),
+    })
+    signal.throwIfAborted()
+    return { orders: crowd.size, lastWaitMs: elapsedMs }
+  } finally {
+    await crowd.close()
+  }
+}
+
+interface SendOrdersOptions {
+  readonly sender: Sender
+  /** The index of the first order after the crowd. */
+  readonly first: number
+  readonly killers: readonly NodeKiller[]
+  readonly restart: RollingRestart | null
+  readonly connections: number
+}
+
+function sendOrders(
+  { plan, record, statistics, signal }: Ledger,
+  { sender, first, killers, restart, connections }: SendOrdersOptions,
+): Promise<LoadResult> {
+  const orders = plan.orders - first
   return runLoad({
     sender,
     next: (index) => {
-      const input = JSON.stringify(orderInput(plan, index))
-      return restart?.throttle(plan.orders - index)?.then(() => input) ?? input
+      const input = JSON.stringify(orderInput(plan, first + index))
+      return restart?.throttle(orders - index)?.then(() => input) ?? input
     },
-    idOf: orderId,
-    commandsMax: plan.orders,
+    idOf: (index) => orderId(first + index),
+    commandsMax: orders,
     connections,
-    repeat: repeatFraction,
-    random: createRandom(seed).fork('load'),
+    // The crowd repeats no orders, so these orders make up for it.
+    repeat: (repeatFraction * plan.orders) / orders,
+    random: createRandom(plan.seed).fork('load'),
     retryForMs,
     signal,
     onResponse: (completed) => {
-      record.add(completed)
+      record.add({ ...completed, job: { ...completed.job, index: first + completed.job.index } })
       statistics.add(completed)
       if (completed.job.repeat) return
-      for (const killer of killers) killer.onCompleted(statistics.completed)
-      restart?.onCompleted(statistics.completed)
+      for (const killer of killers) killer.onCompleted(statistics.completed - first)
+      restart?.onCompleted(statistics.completed - first)
     },
     onRetry: (response) => {
       statistics.addRetry(response)

@@ -10,7 +10,7 @@ import { adminAccess, type SaleNodes } from './sale-nodes.ts'
 
 /** Returns the single object that --json prints. */
 export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, unknown>> {
-  const { verdict, load, nodes, kills, restarted, databaseKills, queueKills, plan, throughputBetweenKills } = result
+  const { verdict, load, crowd, nodes, kills, restarted, databaseKills, queueKills, plan, throughputBetweenKills } = result
   const { ok, accepted, rejected, sold, lost, duplicated, oversold, halfWritten } = verdict
   return {
     ok,
@@ -22,6 +22,7 @@ export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, 
     duplicated,
     oversold,
     halfWritten,
+    crowd: { orders: crowd.orders, lastWaitMs: Math.round(crowd.lastWaitMs) },
     nodes: nodes.all.length,
     ...(result.partitions.length === 0 ? {} : { partitions: result.partitions }),
     kills: kills.length,
@@ -51,7 +52,7 @@ export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, 
 
 export function printVerdict(
   terminal: Terminal,
-  { verdict, load, throughputBetweenKills, kills, databaseKills, queueKills, plan, nodes, partitions }: FlashSaleResult,
+  { verdict, load, crowd, throughputBetweenKills, kills, databaseKills, queueKills, plan, nodes, partitions }: FlashSaleResult,
   options: FlashSaleOptions,
 ): void {
   const dim = (text: string): string => terminal.style('dim', text)
@@ -69,6 +70,9 @@ export function printVerdict(
   const rows = [
     ['answers', [`${formatCount(verdict.accepted)} accepted`, ...rejections].join(', ')],
     ['sold', `${pluralize(verdict.sold, 'unit')} for ${formatCents(verdict.revenue)}`],
+    ...(crowd.orders === 0
+      ? []
+      : [['crowd', `${pluralize(crowd.orders, 'order')} at once; the last buyer waited ${formatDuration(crowd.lastWaitMs)}`]]),
     ...speeds,
     ['repeats', `${pluralize(load.repeats.sent, 'order')} sent twice with the same Idempotency-Key`],
   ]

@@ -21,6 +21,7 @@ export interface FlashSaleFlags {
   readonly skus: number
   readonly stock?: number
   readonly buyers: number
+  readonly crowd: number
   readonly connections: number
   readonly nodes: number
   readonly partitions: number
@@ -53,6 +54,8 @@ export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Prom
     buyers: options.buyers,
     stock: options.stock ?? null,
     dataDir: path,
+    // Orders that are published to Kafka need no connection to a node.
+    crowd: options.queue === 'kafka' ? 0 : Math.min(options.crowd, Math.floor(options.orders / 2)),
     connections: options.connections,
     nodes: options.nodes,
     partitions: options.partitions,
@@ -127,6 +130,7 @@ function createListener(terminal: Terminal, sale: FlashSaleOptions): FlashSaleLi
   let progress: Progress | null = null
   let lines: NodeStatusLines | null = null
   let orderedAt = 0
+  let remaining = sale.orders
   return {
     started(nodes, plan, readyMs, databases, queue, balancer) {
       const units = plan.items.reduce((sum, item) => sum + item.stock, 0)
@@ -148,6 +152,11 @@ function createListener(terminal: Terminal, sale: FlashSaleOptions): FlashSaleLi
       if (queue.url !== null) line('queue', queue.description)
     },
     stocked: (ms) => line('stock', `stock and wallets created in ${formatDuration(ms)}`),
+    crowdServed({ orders, lastWaitMs }) {
+      remaining -= orders
+      if (orders > 0) line('crowd', `${pluralize(orders, 'order')} at once, served in ${formatDuration(lastWaitMs)}`)
+      if (orders < sale.crowd) line('crowd', `this machine's limits do not allow ${formatCount(sale.crowd)} connections; see ulimit -n`)
+    },
     ordering({ nodes, statistics, killer, databaseKiller, queueKiller, restart }) {
       orderedAt = performance.now()
       const nodeLines = startNodeStatusLines(terminal, nodes)
@@ -176,7 +185,7 @@ function createListener(terminal: Terminal, sale: FlashSaleOptions): FlashSaleLi
       lines?.stop()
       line(
         'orders',
-        `${formatCount(sale.orders)} sent over ${pluralize(sale.connections, 'connection')} in ${formatDuration(performance.now() - orderedAt)}`,
+        `${formatCount(remaining)}${remaining < sale.orders ? ' more' : ''} sent over ${pluralize(sale.connections, 'connection')} in ${formatDuration(performance.now() - orderedAt)}`,
       )
     },
     checking: () => line('check', 'fetching every outcome again and reading the databases'),

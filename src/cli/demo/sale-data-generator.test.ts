@@ -26,6 +26,10 @@ describe('the plan of a flash sale', () => {
     expect(stockOf(planSale({ ...options, stock: 0 }))).toBe(0)
   })
 
+  it('has stock for half of the orders that follow the crowd', () => {
+    expect(planSale({ ...options, skus: 1, crowd: 2_000 }).items[0]?.stock).toBe((2_000 + 1_500) * 3)
+  })
+
   it('is valid for the smallest possible sale', () => {
     const plan = planSale({ seed: 3, orders: 1, skus: 1, buyers: 1, stock: null })
     expect(orderInput(plan, 0)).toMatchObject({ sku: 'sku-1', buyer: 'buyer-1' })

@@ -9,7 +9,9 @@ export interface SaleOptions {
   readonly orders: number
   readonly skus: number
   readonly buyers: number
-  /** The initial number of units of each SKU. If null, each SKU gets about half of the average demand per SKU. */
+  /** The number of orders that open the sale at once. Default: 0. */
+  readonly crowd?: number
+  /** The initial number of units of each SKU. If null, the SKUs share the demand of the crowd and half of the later demand. */
   readonly stock: number | null
 }
 
@@ -30,9 +32,11 @@ const priceMax = 9_999
 
 export function planSale(options: SaleOptions): SalePlan {
   const random = createRandom(options.seed)
-  const { orders, skus, buyers } = options
+  const { orders, skus, buyers, crowd = 0 } = options
   const averageQuantity = (1 + quantityMax) / 2
-  const stock = options.stock ?? Math.max(1, Math.round((orders * averageQuantity) / skus / 2))
+  // The stock outlasts the crowd, so that the kills interrupt orders that write.
+  const unitsToSell = (crowd + (orders - crowd) / 2) * averageQuantity
+  const stock = options.stock ?? Math.max(1, Math.round(unitsToSell / skus))
   const itemRandom = random.fork('items')
   const items = Array.from({ length: skus }, (_, index) => ({
     sku: `sku-${index + 1}`,
@@ -42,7 +46,7 @@ export function planSale(options: SaleOptions): SalePlan {
 
   // Balances are spread around the amount that an average buyer will spend, so that a few buyers run out of money.
   const averagePrice = items.reduce((sum, item) => sum + item.price, 0) / skus
-  const spending = Math.min((orders * averageQuantity) / 2, stock * skus) * averagePrice
+  const spending = Math.min(unitsToSell, stock * skus) * averagePrice
   const balanceMax = Math.max(priceMax, Math.round((3 * spending) / buyers))
   const walletRandom = random.fork('wallets')
   const wallets = Array.from({ length: buyers }, (_, index) => ({
