@@ -24,8 +24,8 @@ export class FifoSet<Item extends object> implements Iterable<Item> {
 
   delete(item: Item): void {
     this.#items.delete(item)
-    if (item === this.#first) this.#first = undefined
-    // An iterator keeps alive the hash tables that its set has outgrown.
+    // An iterator that stays behind keeps alive all hash tables that its set has outgrown since.
+    if (item === this.#first) this.#first = this.#iterator?.next().value
     if (this.#items.size === 0) this.#iterator = null
   }
 
