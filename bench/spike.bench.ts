@@ -4,7 +4,7 @@
  */
 import { requirePrograms, selectComparisons } from './distance/settings.ts'
 import { bench, type Comparison, comparison, type FigureOptions } from './harness.ts'
-import { drainAfterKill, drainDuring, drainUndisturbed, type Flood } from './spike/backlog.ts'
+import { drainAfterKill, drainDuring, drainOnNewOwner, drainUndisturbed, type Flood } from './spike/backlog.ts'
 import { atOnce, bystanderWaits, kilobytesPerCaller, resendingRate, underOverload, unitsOutOfTurn } from './spike/crowds.ts'
 import { onNewNode, onWarmServer } from './spike/shop.ts'
 
@@ -66,11 +66,13 @@ function resend(database: Database): Comparison {
       'resend-1000': node(resendingRate(1_000)),
       'resend-5000': node(resendingRate(5_000)),
       'resend-15000': node(resendingRate(15_000)),
+      refused: onWarmServer(database, { HEADRACE_WAITING_ROOM_MS_MAX: '500' })(resendingRate(15_000)),
     },
     figures: [
       { name: `${titles[database]}, 1,000 connections that resend at once`, of: 'resend-1000' },
       { name: '… 5,000 relative to 1,000', ratio: ['resend-5000', 'resend-1000'], goal: { atLeast: 0.9 } },
       { name: '… 15,000 relative to 1,000', ratio: ['resend-15000', 'resend-1000'], goal: { atLeast: 0.9 } },
+      { name: '… 15,000 that are mostly refused, relative to 1,000', ratio: ['refused', 'resend-1000'] },
     ],
   })
 }
@@ -151,11 +153,13 @@ function kill(database: Database): Comparison {
     unit: 'orders/s',
     contenders: {
       undisturbed: onWarmServer(database, withLogins)(drainUndisturbed),
+      restarted: onWarmServer(database, withLogins)(drainOnNewOwner),
       killed: onWarmServer(database, withLogins)(drainAfterKill),
     },
     figures: [
       { name: `${titles[database]}, draining undisturbed`, of: 'undisturbed' },
       { name: '… after kill -9 of the owner, relative to undisturbed', ratio: ['killed', 'undisturbed'], goal: { atLeast: 0.8 } },
+      { name: '… relative to a new owner without an interrupted batch', ratio: ['killed', 'restarted'], goal: { atLeast: 0.8 } },
     ],
   })
 }

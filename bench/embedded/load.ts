@@ -20,8 +20,6 @@ export interface LoadOptions {
   readonly behind?: number
   /** The number of orders in each request, sent as NDJSON. Default: one order, sent as JSON. */
   readonly lines?: number
-  /** If true, the server is expected to refuse the requests. By default, every response must have a 2xx status. */
-  readonly refused?: boolean
   /** If true, command ids are at least as long as a UUID. By default, they have about 14 characters. */
   readonly longIds?: boolean
   /** The response timeout in seconds. A slower response fails the run. Default: 2. */
@@ -44,7 +42,7 @@ export async function load(options: LoadOptions): Promise<Sample> {
 }
 
 async function measured(options: LoadOptions): Promise<Sample> {
-  const { url, route, connections, seconds, pid, behind, lines, refused = false, longIds, responseSecondsMax = 2 } = options
+  const { url, route, connections, seconds, pid, behind, lines, longIds, responseSecondsMax = 2 } = options
   const script = fileURLToPath(new URL(lines === undefined ? './requests.lua' : './lines.lua', import.meta.url))
   const processes = [pid, ...[pid, ...(behind === undefined ? [] : [behind])].flatMap((each) => childrenOf(each).slice(0, 1))]
   const before = processes.map((each) => cpuMsOf(each))
@@ -59,9 +57,7 @@ async function measured(options: LoadOptions): Promise<Sample> {
   const [edge = 0, owner = 0, other = 0] = processes.map((each, index) => cpuMsOf(each) - (before[index] as number))
   const requests = Number(/(\d+) requests in/.exec(stdout)?.[1])
   const refusals = Number(/Non-2xx or 3xx responses: (\d+)/.exec(stdout)?.[1] ?? 0)
-  // If refusals are expected, the first request may still have been accepted.
-  if (/Socket errors/.test(stdout) || (refused ? refusals < requests - 1 : refusals > 0))
-    throw new Error(`${route} did not answer all as expected:\n${stdout}`)
+  if (/Socket errors/.test(stdout) || refusals > 0) throw new Error(`${route} did not answer all as expected:\n${stdout}`)
   return {
     value: Number(/Requests\/sec:\s+([\d.]+)/.exec(stdout)?.[1]),
     p50Ms: millisecondsIn(stdout, '50%'),

@@ -106,10 +106,24 @@ export const drainDuring =
     return rate
   }
 
-export const drainAfterKill: Measure = async (shop, round) => {
-  const backlog = await storeBacklog(shop, round)
+function ownerOf(shop: Shop): number {
   const owner = childrenOf(shop.pid).find((pid) => readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('owner-main'))
   if (owner === undefined) throw new Error('The node has no owner process.')
+  return owner
+}
+
+export const drainOnNewOwner: Measure = async (shop, round) => {
+  const backlog = await storeBacklog(shop, round)
+  process.kill(ownerOf(shop), 'SIGKILL')
+  // The edge holds the release until the new owner runs, once it has noticed the kill.
+  await sleep(200)
+  const [rate] = await Promise.all([drainRate(backlog, 0), backlog.release()])
+  return rate
+}
+
+export const drainAfterKill: Measure = async (shop, round) => {
+  const backlog = await storeBacklog(shop, round)
+  const owner = ownerOf(shop)
   await backlog.release()
   await backlog.applied(1)
   process.kill(owner, 'SIGKILL')

@@ -46,6 +46,8 @@ export const kilobytesPerCaller: Measure = async (shop, round) => {
 
 export const underOverload: Measure = async (shop, round) => {
   const peak = (): Promise<number> => whileResending(shop, 64, hotProduct, () => commitRate(shop, scaled(3_000, round), round.signal))
+  // Small batches need longer than the usual warm-up to reach their rate.
+  for (let warmUps = 0; warmUps < 2; warmUps++) await peak()
   const peakBefore = await peak()
   const third = async () => ({ rate: await commitRate(shop, scaled(20_000, round), round.signal), bytes: residentBytes(shop.pid) })
   const thirds = async () => [await third(), await third(), await third()] as const

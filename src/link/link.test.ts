@@ -690,7 +690,7 @@ test('an identify request is resent even if the owner exits twice while handling
   expect(await link.identify({})).toMatchObject({ tenant: 't' })
 })
 
-test('a query that crashes every owner fails after eight attempts, more crashes than one command can cause', async () => {
+test('a query that crashes every owner fails after eleven attempts, more crashes than one command can cause', async () => {
   const path = temporaryPath()
   const ask = vi.fn(() => {
     server.drop()
@@ -700,7 +700,7 @@ test('a query that crashes every owner fails after eight attempts, more crashes 
   const link = client(path)
   await link.describe()
   await expect(link.ask({} as never)).rejects.toMatchObject({ code: 'query-failed' })
-  expect(ask).toHaveBeenCalledTimes(8)
+  expect(ask).toHaveBeenCalledTimes(11)
 })
 
 test("an operator's request is not subject to the timeout for input validation", async () => {

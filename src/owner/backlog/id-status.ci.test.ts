@@ -17,6 +17,7 @@ import { openApp } from '../../cluster/open-app.ts'
 import { sqliteQueue } from '../../queue/sqlite/engine.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { SqliteHome } from '../../home/sqlite/home.ts'
 import { IdStatus } from './id-status.ts'
 
 const soon = (): AbortSignal => AbortSignal.timeout(10_000)
@@ -121,6 +122,17 @@ it('an id is pending while the command queue may contain it, and a waiting calle
   const pending = codeOf(waitForOutcome(app, 'note.run', 'never', soon()))
   expect(await stateOf(app, 'note.run', 'never')).toEqual({ state: 'pending' })
   expect(await pending).toBe('outcome-missing')
+})
+
+it('callers that ask for their outcomes at once share one read of home', async () => {
+  const { app, run } = createNotesApp()
+  await startForTest(app)
+  await app.submit(run, { key: 'a', value: 1 }, { id: '0' })
+  const reads = vi.spyOn(SqliteHome.prototype, 'outcomes')
+  afterTest(() => reads.mockRestore())
+  const states = await Promise.all(Array.from({ length: 400 }, (_, id) => stateOf(app, 'note.run', String(id))))
+  expect(states.map(({ state }) => state)).toEqual(['done', ...Array<string>(399).fill('unknown')])
+  expect(reads).toHaveBeenCalledTimes(1)
 })
 
 it('the id of a dead letter is reported as pending during its redrive', async () => {
