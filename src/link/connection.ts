@@ -66,7 +66,9 @@ export class Connection implements ReplyChannel {
       this.#openCalls.clear()
       for (const each of open) {
         if (each instanceof AbortController) each.abort()
-        else if (each.handle !== null) leave(each.handle)
+        // Persist the command, so that its disconnected caller stops waiting. It must not leave the waiting room, because the
+        // edge may resend it, and later commands of its key could overtake it meanwhile.
+        else each.handle?.keep()
       }
     })
   }

@@ -720,3 +720,18 @@ test('an error whose details cannot be serialized as JSON is sent without its de
   await link.describe()
   await expect(link.ask({} as never)).rejects.toMatchObject({ code: 'input-invalid', message: 'no' })
 })
+
+test('only the caller of a command makes it leave, and a lost connection has it stored', async () => {
+  const calls: string[] = []
+  const owner = testOwner({ take: ({ id }) => ({ keep: () => calls.push(`${id} keep`), leave: () => calls.push(`${id} leave`) }) })
+  const path = temporaryPath()
+  await serve(owner.link, path)
+  const link = client(path)
+  await link.describe()
+  const caller = { settled: () => {}, kept: () => {}, refused: () => {} }
+  link.take(command('stays'), caller)
+  link.take(command('leaves'), caller).leave?.()
+  await expect.poll(() => calls).toEqual(['leaves leave'])
+  link.close()
+  await expect.poll(() => calls).toContain('stays keep')
+})

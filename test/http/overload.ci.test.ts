@@ -1,6 +1,9 @@
 /** Tests the responses that clients get when they exceed the rate limits or the capacity of an app. */
+import { fastify as createFastify } from 'fastify'
 import { describe, expect, test, vi } from 'vitest'
-import { afterTest } from '../support/apps.ts'
+import { headrace } from '../../src/edge/index.ts'
+import { HeadraceError } from '../../src/index.ts'
+import { afterTest, collectEvents } from '../support/apps.ts'
 import { call, post, startShop } from './fixture.ts'
 
 describe('a tenant that exceeds its rate limit', () => {
@@ -23,7 +26,7 @@ describe('a tenant that exceeds its rate limit', () => {
     // Freeze the clock, because the edge sends more refusals without a delay as time passes.
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
-    const { url, server } = await startShop({ app: { rates } })
+    const { url, server, app } = await startShop({ app: { rates } })
     const send = (id: number) => post(`${url}/commands/echo.any`, {}, { 'idempotency-key': String(id) })
     for (const id of [0, 1]) await send(id)
     const inject = (id: number) =>
@@ -37,6 +40,15 @@ describe('a tenant that exceeds its rate limit', () => {
     expect(order).toEqual([200, 400])
     const { text } = await call(`${url}/metrics`)
     expect(text).toMatch(/headrace_http_refusals_total{command="echo.any",answer="rate-limited"} [1-9]/)
+
+    // Fastify would continue with the command if the refusal of a hook were held back too.
+    const guarded = createFastify()
+    afterTest(() => guarded.close())
+    guarded.addHook('preHandler', async (_request, reply) => void reply.send(new HeadraceError('caller-refused')))
+    await guarded.register(headrace, { app })
+    const admissions = collectEvents('headrace:admission')
+    const denied = await guarded.inject({ method: 'POST', url: '/commands/echo.any', body: {}, headers: { 'idempotency-key': '0' } })
+    expect([denied.statusCode, admissions]).toEqual([403, []])
   })
 
   test('gets the stored outcome of a command that it resends, alone or in a bulk request', async () => {

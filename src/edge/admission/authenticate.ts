@@ -11,9 +11,11 @@ import { Readable } from 'node:stream'
 import type { FastifyInstance, FastifyReply, FastifyRequest, RouteHandlerMethod } from 'fastify'
 import { isName } from '../../app/command.ts'
 import type { Sender } from '../../link/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest, Reply } from '../routes/request-reply-types.ts'
 import { ndjsonMediaType } from '../bulk/request-body.ts'
+import { paceRefusal } from './refusal-pacer.ts'
 
 type CommandRequest = FastifyRequest<{ Params: { name: string } }>
 type Send = (edge: Edge, request: NamedRequest, reply: Reply, sender: Sender) => void
@@ -23,12 +25,21 @@ type AuthenticatedRequest = CommandRequest & { [senderKey]: Sender | null }
 
 /**
  * Authenticates the request, and then calls `send`. Pass `knownSender` if the request has already been authenticated.
- * Synchronous errors are thrown, and asynchronous errors are sent as the response.
+ * Errors are sent as the response, except that a synchronous error from outside Headrace is thrown.
  */
 export function authenticate(edge: Edge, request: NamedRequest, reply: Reply, send: Send, knownSender: Sender | null = null): void {
-  const sender = knownSender ?? identifySender(edge, request)
-  if (sender instanceof Promise) sender.then((found) => send(edge, request, reply, found)).catch((error: Error) => reply.send(error))
-  else send(edge, request, reply, sender)
+  try {
+    const sender = knownSender ?? identifySender(edge, request)
+    if (sender instanceof Promise) sender.then((found) => send(edge, request, reply, found)).catch((error: Error) => refuse(reply, error))
+    else send(edge, request, reply, sender)
+  } catch (error) {
+    if (!HeadraceError.is(error)) throw error
+    refuse(reply, error)
+  }
+}
+
+function refuse(reply: Reply, error: Error): void {
+  paceRefusal(error, () => reply.send(error))
 }
 
 /** Adds a POST route that authenticates each request and then passes it to `send`. */
@@ -59,10 +70,13 @@ export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge
         request[senderKey] = sender
         return done()
       }
-      sender.then((knownSender) => {
-        request[senderKey] = knownSender
-        done(null, recoverBufferedBody(request.raw))
-      }, done)
+      sender.then(
+        (knownSender) => {
+          request[senderKey] = knownSender
+          done(null, recoverBufferedBody(request.raw))
+        },
+        (error: Error) => paceRefusal(error, () => done(error)),
+      )
     },
   })
 }

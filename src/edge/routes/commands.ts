@@ -16,12 +16,13 @@ import { parseTraceparent } from '../../std/net/traceparent.ts'
 import { outcomePath, prepareOutcomeReply, preparePendingReply } from './responses.ts'
 import { startBulkResponse } from '../bulk/bulk.ts'
 import { bodyText } from '../../std/json/json-body.ts'
+import { limitCodes, paceRefusal } from '../admission/refusal-pacer.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest, Reply } from './request-reply-types.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
 import { BulkBody } from '../bulk/request-body.ts'
 import { resolvePrefix } from './prefix.ts'
-import { limitCodes, reportProblem, sendOrHoldProblem } from './problem-document.ts'
+import { reportProblem, sendProblem } from './problem-document.ts'
 
 /** The error codes with which a healthy node refuses commands. They are not counted as command failures. */
 const expectedRefusalCodes: ReadonlySet<string> = new Set(['overloaded', 'queue-full', 'queue-slow', 'key-blocked', 'stopping'])
@@ -123,7 +124,7 @@ class CommandResponder implements Caller {
     if (!this.#beginResponse()) return
     const problem = reportProblem(error, this.#edge.log, 'a command failed', { command: this.#address.command })
     if (problem.status >= 500 && !expectedRefusalCodes.has(error.code)) this.#edge.recordCommandFailure()
-    const isHeldBack = sendOrHoldProblem(this.#reply, problem)
+    const isHeldBack = paceRefusal(error, () => sendProblem(this.#reply, problem))
     // A refusal for too many lookups may name any command, even one that does not exist.
     if (isHeldBack && limitCodes.has(error.code) && error.details?.['of'] !== 'lookups')
       this.#edge.heldRefusals.add(1, this.#address.command, error.code)

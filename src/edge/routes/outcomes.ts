@@ -5,6 +5,7 @@ import type { CommandAddress } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type QueryParameters, textOf } from './admin-parameters.ts'
 import { prepareOutcomeReply, preparePendingReply } from './responses.ts'
+import { rejectPaced } from '../admission/refusal-pacer.ts'
 import type { Edge } from '../edge.ts'
 import { lastEventWasOutcome, openOutcomeStream, retryEventBody } from './server-sent-events.ts'
 import { wantsEvents } from './event-stream-format.ts'
@@ -47,7 +48,7 @@ export function getOutcome(edge: Edge) {
       const error = asHeadraceError(cause)
       // Report 'streams-full' as an HTTP error instead of inside the event stream, because clients rely on getting 429 when
       // `eventStreamsMax` is exceeded.
-      if (!asEvents || !error.retryable || error.code === 'streams-full') throw error
+      if (!asEvents || !error.retryable || error.code === 'streams-full') return rejectPaced(error)
       if (lastEventWasOutcome(headers['last-event-id'])) return reply.code(204).send()
       return retryEventBody(reply, reportProblem(error, edge.log, 'a request failed', { method: request.method, url: request.url }))
     }

@@ -12,7 +12,6 @@ import type { FastifyBaseLogger } from 'fastify'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { textFieldOf } from '../../std/errors/thrown-values.ts'
-import { RefusalPacer } from '../admission/refusal-pacer.ts'
 import { logError } from './error-log.ts'
 import type { Reply } from './request-reply-types.ts'
 
@@ -59,12 +58,6 @@ const expectedServerErrorCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'app-not-started',
   'outcome-unknown',
 ])
-
-/** The codes of the refusals that a limit causes. */
-export const limitCodes: ReadonlySet<string> = new Set<ErrorCode>(['overloaded', 'rate-limited', 'queue-full', 'queue-slow', 'key-blocked'])
-
-/** All servers of a process share this object, because they share the thread that it protects. */
-const pacer = new RefusalPacer()
 
 /** Maps Fastify's error codes to Headrace's error codes. */
 const codesByFastifyCode: Readonly<Record<string, ErrorCode>> = {
@@ -126,23 +119,6 @@ export function foreignProblem(error: { readonly statusCode: number; readonly me
 }
 
 export function sendProblem(reply: Reply, problem: Problem): Reply {
-  sendOrHoldProblem(reply, problem)
-  return reply
-}
-
-/**
- * Sends a problem document, and returns true if it was held back because of a flood. A problem of the node itself is
- * never held back, so that the caller can turn to another node.
- */
-export function sendOrHoldProblem(reply: Reply, problem: Problem): boolean {
-  const delayMs = problem.status < 500 || limitCodes.has(problem.code) ? pacer.delayMs(performance.now()) : 0
-  if (delayMs === 0) writeProblem(reply, problem)
-  // Node.js keeps one list of timers for each duration.
-  else setTimeout(writeProblem, Math.ceil(delayMs), reply, problem)
-  return delayMs > 0
-}
-
-function writeProblem(reply: Reply, problem: Problem): void {
   const { retryAfter, rateLimit } = problem
   if (retryAfter !== undefined) reply.header('retry-after', String(retryAfter))
   if (rateLimit !== undefined) {
@@ -153,7 +129,7 @@ function writeProblem(reply: Reply, problem: Problem): void {
   // RFC 9110 requires a challenge with every 401. The Bearer scheme does not make browsers prompt for a password.
   if (problem.status === 401) reply.header('www-authenticate', 'Bearer')
   closeWhenStopping(reply, problem)
-  reply.code(problem.status).header('content-type', problemMediaType).send(JSON.stringify(problem))
+  return reply.code(problem.status).header('content-type', problemMediaType).send(JSON.stringify(problem))
 }
 
 /**

@@ -1,5 +1,6 @@
 /** Handles GET /queries/:name?…. Runs a query, and takes its input from the URL parameters (see `query-input.ts`). */
 import { jsonMediaType } from './responses.ts'
+import { rejectPaced } from '../admission/refusal-pacer.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest, Reply } from './request-reply-types.ts'
 import { asHeadraceError } from './problem-document.ts'
@@ -14,7 +15,7 @@ export function getQuery(edge: Edge) {
       reply.header('content-type', jsonMediaType).header('cache-control', 'no-store')
       return result
     } catch (error) {
-      throw asHeadraceError(error)
+      return rejectPaced(asHeadraceError(error))
     }
   }
 }

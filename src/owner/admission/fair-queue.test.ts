@@ -37,6 +37,7 @@ it.each([
   ['another tenant', 'ap aq ar as at au', 'bp', 1],
   ['a key that many tenants want', 'ax bx cx dx ex fx', 'gx', 6],
   ['another key than many tenants want', 'ax bx cx dx ex fx', 'gy', 1],
+  ['a second item beside a key that many tenants want', 'ax bx cx dx ex fx gx hx ix jx ky', 'ky', 8],
   ['a crowd without anything in common', 'ap bq cr ds et fu', 'gx', 6],
 ])('counts the items ahead of %s', (_, queued, arrival, expected) => {
   expect(queueOf(queued).countAhead(itemOf(arrival).entry)).toBe(expected)

@@ -58,8 +58,10 @@ export class FairQueue<Item extends Queued> {
   /** Estimates how many of the queued items would leave before a new item of this tenant and key. */
   countAhead({ tenant, key }: Flow): number {
     const own = this.#tenants.get(tenant)
-    const ownTurns = own === undefined ? 0 : 1 + (own.others?.countAhead(key) ?? 0)
-    return Math.min(this.#size, ownTurns * this.#tenants.size + this.#candidates.countAhead(key))
+    const candidates = this.#candidates
+    if (own === undefined) return candidates.countAhead(key)
+    const turns = 1 + (own.others?.countAhead(key) ?? 0)
+    return Math.min(this.#size, candidates.countAhead(own.candidate.entry.key) + turns * candidates.countAhead(key))
   }
 }
 

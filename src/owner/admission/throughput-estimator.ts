@@ -9,24 +9,36 @@
 
 const samplesMax = 8
 const slowestIgnored = 2
+/** An older rate of full batches says little about the next crowd, which may send other commands. */
+const rateAgeMsMax = 60_000
 
 export class ThroughputEstimator {
   readonly #batchCommandsMax: number
   readonly #smallBatchMs = new TrimmedMean()
-  readonly #commandMs = new TrimmedMean()
+  #commandMs = new TrimmedMean()
+  #rateMeasuredAt = 0
 
   constructor(batchCommandsMax: number) {
     this.#batchCommandsMax = batchCommandsMax
   }
 
-  /** False while there are too few batches to leave out the slowest ones. */
+  /** False while there are too few batches to leave out the slowest ones, and while their rate is out of date. */
   get isKnown(): boolean {
-    return this.#commandMs.isTrimmed || this.#smallBatchMs.isTrimmed
+    return this.#commandMs.isTrimmed ? !this.#isRateOld : this.#smallBatchMs.isTrimmed
+  }
+
+  get #isRateOld(): boolean {
+    return performance.now() - this.#rateMeasuredAt > rateAgeMsMax
   }
 
   recordBatch(commands: number, ms: number): void {
-    if (commands * 2 >= this.#batchCommandsMax) this.#commandMs.add(ms / commands)
-    else this.#smallBatchMs.add(ms)
+    const isSmall = commands * 2 < this.#batchCommandsMax
+    if (isSmall) this.#smallBatchMs.add(ms)
+    if (this.#commandMs.hasSamples && this.#isRateOld) this.#commandMs = new TrimmedMean()
+    // A small batch can show that the rate has risen, but not that it has fallen.
+    if (isSmall && !(this.#commandMs.hasSamples && ms / commands < this.#commandMs.value)) return
+    this.#commandMs.add(ms / commands)
+    this.#rateMeasuredAt = performance.now()
   }
 
   /** Estimates how long it takes to apply this many commands, in milliseconds. */
@@ -41,6 +53,10 @@ export class ThroughputEstimator {
 class TrimmedMean {
   readonly #samples: number[] = []
   #value: number | null = Number.POSITIVE_INFINITY
+
+  get hasSamples(): boolean {
+    return this.#samples.length > 0
+  }
 
   get isTrimmed(): boolean {
     return this.#samples.length > slowestIgnored

@@ -185,6 +185,16 @@ describe('a request is refused at its arrival', () => {
     expect(backlog.room.size).toBe(expected + 3)
   })
 
+  it.each<[string, (backlog: Backlog) => void]>([
+    ['a minute has passed', () => vi.advanceTimersByTime(60_001)],
+    ['small batches have been faster', ({ admission }) => Array.from({ length: 8 }, () => admission.recordBatch(1, 0.1))],
+  ])('but not because of slow batches, after %s', (_, after) => {
+    const { backlog, fill, measure } = crowded({ expectedWaitMsMax: 86_400_000 })
+    measure(100, 100, 100)
+    after(backlog)
+    expect(fill()).toBe(Number.POSITIVE_INFINITY)
+  })
+
   it('only beyond 15,000 waiting callers with the default limits', () => {
     const { backlog, add } = crowded({ batchCommandsMax: 512 })
     for (let buyer = 0; buyer < 15_000; buyer++) add(`buyer-${buyer}`, { tenant: `buyer-${buyer}` })
