@@ -5,7 +5,7 @@ import { Authenticator } from './authenticator.ts'
 
 /** Five callers arrive at once. Two checks may run, and two callers may wait. The first checks take `checkMs`. */
 async function resultsAfter(checkMs: number): Promise<{ readonly begunAtOnce: number; readonly results: string[] }> {
-  vi.useFakeTimers({ toFake: ['performance'] })
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
   const gate = deferred<void>()
   let begun = 0
@@ -29,9 +29,9 @@ async function resultsAfter(checkMs: number): Promise<{ readonly begunAtOnce: nu
 }
 
 test('callers beyond queriesMax wait for their check, up to inFlightMax', async () => {
-  expect(await resultsAfter(5_000)).toEqual({ begunAtOnce: 2, results: ['a', 'b', 'c', 'd', 'overloaded'] })
+  expect(await resultsAfter(4_999)).toEqual({ begunAtOnce: 2, results: ['a', 'b', 'c', 'd', 'overloaded'] })
 })
 
-test('a caller that has waited longer than waitingRoomMsMax is not checked', async () => {
-  expect((await resultsAfter(5_001)).results).toEqual(['a', 'b', 'overloaded', 'overloaded', 'overloaded'])
+test('a caller that has waited for waitingRoomMsMax is refused, although no check has ended', async () => {
+  expect((await resultsAfter(5_000)).results).toEqual(['a', 'b', 'overloaded', 'overloaded', 'overloaded'])
 })

@@ -4,12 +4,15 @@
  */
 import { type Limits, limitTable } from '../app/options.ts'
 import type { Link, Sender } from '../link/contract.ts'
-import { Semaphore } from '../std/async/semaphore.ts'
+import { type Deferred, deferred } from '../std/async/deferred.ts'
+import { FifoSet } from '../std/collections/fifo-set.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
 export class Authenticator {
   readonly #identify: Link['identify']
-  readonly #checks: Semaphore
+  readonly #runningMax: number
+  #running = 0
+  readonly #waiting = new FifoSet<Deferred<void>>()
   readonly #waitingMax: number
   readonly #waitMsMax: number
   readonly #overloaded: HeadraceError
@@ -17,7 +20,7 @@ export class Authenticator {
   /** The `identify` function must run in a place where it cannot delay commands. */
   constructor(identify: Link['identify'], limits: Pick<Limits, 'queriesMax' | 'inFlightMax' | 'waitingRoomMsMax'>) {
     this.#identify = identify
-    this.#checks = new Semaphore(limits.queriesMax)
+    this.#runningMax = limits.queriesMax
     this.#waitingMax = limits.inFlightMax
     this.#waitMsMax = limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default
     this.#overloaded = new HeadraceError(
@@ -31,11 +34,30 @@ export class Authenticator {
 
   /** Returns the caller's identity. Throws 'overloaded' if the check cannot begin in time, and passes on the errors of the app's check. */
   async authenticate(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
-    if (this.#checks.waiting >= this.#waitingMax) throw this.#overloaded
-    const arrivedAt = performance.now()
-    return this.#checks.use(async () => {
-      if (performance.now() - arrivedAt > this.#waitMsMax) throw this.#overloaded
-      return this.#identify(headers, request)
-    })
+    if (this.#running < this.#runningMax) this.#running += 1
+    else await this.#waitForTurn()
+    try {
+      return await this.#identify(headers, request)
+    } finally {
+      const next = this.#waiting.first
+      if (next === undefined) this.#running -= 1
+      else {
+        this.#waiting.delete(next)
+        next.resolve()
+      }
+    }
+  }
+
+  /** `Semaphore` would need an `AbortSignal` for each caller, which costs more than the check of a token. */
+  async #waitForTurn(): Promise<void> {
+    if (this.#waiting.size >= this.#waitingMax) throw this.#overloaded
+    const turn = deferred<void>()
+    this.#waiting.add(turn)
+    const timer = setTimeout(() => {
+      this.#waiting.delete(turn)
+      turn.reject(this.#overloaded)
+    }, this.#waitMsMax)
+    await turn.promise
+    clearTimeout(timer)
   }
 }

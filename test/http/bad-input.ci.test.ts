@@ -310,8 +310,10 @@ describe('connection limits', () => {
   })
 
   test('a crowd beyond connectionsMax is held back, and gets the place of a connection that closes', async () => {
-    const { url, admitted, send } = await startFullShop()
-    await Promise.all(Array.from({ length: 150 }, () => rawClient(url)))
+    const { admitted, send } = await startFullShop()
+    // The hold never ends by itself.
+    vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
+    afterTest(() => vi.useRealTimers())
     const held = await send(order())
     await (await send(livez)).closed
     admitted.socket.destroy()

@@ -5,13 +5,14 @@
  * A connection beyond the limit is an excess connection. It gets one response, and is then closed:
  *
  * - A health check or an operator's GET request is served, so that a full node does not look dead.
- * - Any other request is held back, and then gets 503. If another connection has closed meanwhile, the excess
- *   connection takes its place, and the request is served.
+ * - Any other request is held back, and then gets 503. When another connection closes, the oldest held request
+ *   takes its place, and is served.
  *
- * An excess connection lasts at most `headersTimeoutMs`, plus `holdMsMax`, plus the time of the lingering close.
+ * A refused connection lasts at most `headersTimeoutMs`, plus `holdMsMax`, plus the time of the lingering close.
  */
 import type { IncomingMessage, RequestListener, Server, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import { FifoSet } from '../../std/collections/fifo-set.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOpenFilesLimit, reservedFiles } from '../../std/os/socket-limits.ts'
 import type { LimitedServer } from '../contract.ts'
@@ -33,6 +34,8 @@ export class ConnectionLimit implements LimitedServer {
   maxConnections: number
   #admitted = 0
   readonly #excess = new Set<Socket>()
+  /** For each held request, oldest first, the function that serves or refuses it. */
+  readonly #held = new FifoSet<() => void>()
 
   /** `server` must not be listening yet. */
   constructor(server: Server, connectionsMax: number) {
@@ -42,7 +45,9 @@ export class ConnectionLimit implements LimitedServer {
     server.on('connection', (socket: Socket) => {
       if (!this.#tryAdmit(socket)) this.#excess.add(socket)
       socket.on('close', () => {
-        if (!this.#excess.delete(socket)) this.#admitted -= 1
+        if (this.#excess.delete(socket)) return
+        this.#admitted -= 1
+        while (this.#admitted < this.maxConnections && this.#held.size > 0) this.#held.first?.()
       })
     })
     const serve = server.listeners('request')[0] as RequestListener
@@ -72,13 +77,20 @@ export class ConnectionLimit implements LimitedServer {
     // A pipelined request has no socket yet. Its response is queued at once, because Node stops reading when responses pile up.
     if (response.socket === null) return void response.writeHead(problem.status, problemHeaders).end(problemText)
     if ((method === 'GET' || method === 'HEAD') && operatorPath.test(url)) return serve(request, response.setHeader('connection', 'close'))
+    const endHold = (): void => {
+      clearTimeout(timer)
+      this.#held.delete(decide)
+    }
     const decide = (): void => {
+      endHold()
       if (socket.destroyed) return
       if (this.#tryAdmit(socket)) serve(request, response)
       else refuse(request, response)
     }
     const timer = setTimeout(decide, Math.min(this.#excess.size * holdMsPerConnection, holdMsMax))
-    socket.once('close', () => clearTimeout(timer))
+    this.#held.add(decide)
+    socket.once('close', endHold)
+    if (this.#admitted < this.maxConnections) decide()
   }
 }
 

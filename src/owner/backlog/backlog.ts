@@ -503,6 +503,7 @@ export class Backlog {
     for (const [command, known] of result.duplicatesInHome as ReadonlyMap<CommandState, KnownId>) this.#handleDuplicate(command, known)
     for (const [command, outcome] of result.outcomes as ReadonlyMap<CommandState, StoredOutcome>) {
       if (command.parked) drained.add(command.entry.key)
+      if (command.parked && command.entry.suspect) this.#suspects.recordOutcome()
       this.#leaveHome(command)
       this.#complete(replies, command, outcome)
     }

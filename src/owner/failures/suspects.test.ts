@@ -5,6 +5,8 @@
 import { cpSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { collectEvents, type Notes, type NotesOptions, createNotesApp, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
+import { entryFor } from '../../../test/support/commands.ts'
+import { SuspectGroups } from './suspects.ts'
 
 const killer = 13
 const limits = { retries: 1, retryBaseMs: 1, retryMaxMs: 1, batchCommandsMax: 4, memoryCommandsMax: 16 }
@@ -148,6 +150,13 @@ describe('with full batches,', () => {
     expect(await n.app.deadLetters.list()).toMatchObject([{ code: 'handler-died', key: 'k2', attempts: 1, kills: 0 }])
     const byKey = (notes: readonly (readonly [string, number])[]) => notes.toSorted(([a], [b]) => a.localeCompare(b))
     expect(byKey(n.effects().map(({ key, value }) => [key, value]))).toEqual(byKey(sent.filter(([, value]) => value !== killer)))
+  })
+
+  it('suspects that keep failing do not hide the crashing command in a group', () => {
+    const failing = Array.from({ length: 8 }, (_, index) => entryFor(index + 1, { key: `k${index}`, suspect: true }))
+    const groups = new SuspectGroups(1)
+    const sizes = Array.from({ length: 20 }, () => groups.take(failing, () => false).length)
+    expect(new Set(sizes)).toEqual(new Set([1]))
   })
 
   it('the groups of suspects grow again once the crashing command has been found', async () => {

@@ -7,7 +7,8 @@
  *   groups           Suspects run in order, in groups. Home records the size of a group before the group runs. After
  *                    a crash, the next owner halves that size.
  *   alone            Only a group of one loses an attempt, and so becomes a dead letter (retry-policy.ts).
- *   groups grow      When as many suspects have run as the crashed batch had, the halving is undone.
+ *   groups grow      When as many suspects have outcomes as the crashed batch had, the halving is undone. Retries do not
+ *                    count, because they could keep the crashing command in a group forever.
  *
  * Messages that are not stored in home arrive as suspects when they are resent (process/owner-heartbeats.ts).
  */
@@ -27,8 +28,8 @@ export type PreviousCrash = PreviousOwner & { readonly suspectCount?: number }
 
 export class SuspectGroups {
   #sizeMax: number
-  /** The number of suspects that have run in groups of the current size. */
-  #taken = 0
+  /** The number of suspects that got their outcomes in groups of the current size. */
+  #finished = 0
 
   /** `crashedSize` is the number of commands in the batch that crashed the previous owner, if any batch did. */
   constructor(crashedSize = Number.POSITIVE_INFINITY) {
@@ -44,13 +45,14 @@ export class SuspectGroups {
     if (others.length > 0) return others
     const group = leadingPerKey(entries, true).slice(0, this.#sizeMax)
     const last = group.at(-1)
-    if (last === undefined || mustWait(last.position)) return []
-    this.#taken += group.length
-    if (this.#taken >= this.#sizeMax * groupsPerCrash) {
-      this.#sizeMax *= groupsPerCrash
-      this.#taken = 0
-    }
-    return group
+    return last === undefined || mustWait(last.position) ? [] : group
+  }
+
+  recordOutcome(): void {
+    this.#finished += 1
+    if (this.#finished < this.#sizeMax * groupsPerCrash) return
+    this.#sizeMax *= groupsPerCrash
+    this.#finished = 0
   }
 }
 
