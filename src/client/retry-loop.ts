@@ -104,6 +104,8 @@ const probeMsMax = 3_000
 const concurrentAttemptsMax = 3
 /** An attempt is extended in steps of this length, so that a node that dies meanwhile is noticed. */
 const extensionMs = 500
+/** An extended attempt leaves the rest of the remaining time for another attempt. */
+const extendedShareMax = 0.75
 const pauseMsMin = 20
 const pauseMsMax = 1_000
 /**
@@ -273,7 +275,7 @@ export class RetryLoop {
     const shareMs = leftMs > timeoutMs / 4 ? leftMs / 2 : leftMs
     const ownMs = Math.min(shareMs, node.isProbing && this.#nodes.hasAvailable ? probeMsMax : replyMsMaxDefault)
     const limitMs = request.replyMsMax ?? ownMs
-    const extendedMs = request.prefersWait === true ? Math.max(limitMs, Math.min(leftMs, waitingMsMax)) : limitMs
+    const extendedMs = request.prefersWait === true ? Math.max(limitMs, Math.min(leftMs * extendedShareMax, waitingMsMax)) : limitMs
     const outgoing = request.prefersWait === true ? { ...request, headers: { ...request.headers, prefer: preferOf(extendedMs) } } : request
     const keepsRunning = request.keepsRunning === true && limitMs < leftMs
     const deadline = limitMs === Number.POSITIVE_INFINITY && signal === undefined ? null : new Deadline(limitMs, signal, keepsRunning)
@@ -287,10 +289,12 @@ export class RetryLoop {
 
   #healthCheck<Result>(node: Node, { lookup }: Request<Result>): HealthCheck | undefined {
     if (lookup === undefined) return undefined
+    let misses = 0
     return async (deadline) => {
-      const { status } = await sendRequest(this.#options.fetch, node.url, { method: 'GET', body: null, ...lookup() }, deadline)
-      // A 404 also comes from a running owner, which the command has not reached yet.
-      return status > 0 && status < 500
+      const reply = await sendRequest(this.#options.fetch, node.url, { method: 'GET', body: null, ...lookup() }, deadline)
+      // The first check may overtake its command. A command that is still missing at the next check was lost.
+      if (problemOf(reply)?.code === 'outcome-missing') return ++misses === 1
+      return (reply.status > 0 && reply.status < 500) || retryAfterRefusal(reply) !== null
     }
   }
 

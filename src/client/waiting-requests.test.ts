@@ -107,6 +107,7 @@ test.each(['queue-slow', 'connections-full'])('a delayed %s is retried only with
 test.each<[string, Required<Scene>['lookup'], number]>([
   ['is frozen', () => never, 2_200],
   ['is not ready', () => [1, 503, 'not-ready'], 1_200],
+  ['has lost the command', () => [1, 404, 'outcome-missing'], 3_300],
   ['freezes while the command waits', (_, atMs) => (atMs < 1_000 ? [1, 200] : never), 5_000],
   ['responds, but never serves the command', () => [1, 200], 10_200],
 ])('a command moves on from a node that %s', async (_, lookup, msMax) => {
@@ -119,4 +120,14 @@ test('a command leaves a frozen node after a second while another node serves co
   const seen = await run({ calls: 20, command: (node, n) => (node === 'a' ? never : [n < 20 ? n * 45 : 1, 200]), lookup: () => never })
   expect(seen.ends).toEqual(['committed'])
   expect(seen.lastMs).toBeLessThan(1_200)
+})
+
+test('a command stays on a node that refuses the check because it is full', async () => {
+  const seen = await run({ command: () => [5_000, 200], lookup: () => [1, 503, 'connections-full'] })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 1 })
+})
+
+test('a lost command is sent again in time for a short timeout', async () => {
+  const seen = await run({ nodes: 'a', timeoutMs: 4_000, command: (_, n) => (n === 0 ? never : [1, 200]) })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 2 })
 })
