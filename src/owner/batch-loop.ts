@@ -88,6 +88,8 @@ export class Loop {
   readonly #heartbeats: BatchHeartbeat
   /** The time until which no iteration begins, on the monotonic clock. Null if the loop is not held. */
   #heldUntil: number | null = null
+  /** The number of suspects in the current batch that no part of that batch has committed yet. */
+  #suspectsLeft = 0
 
   constructor(dependencies: LoopDependencies) {
     this.#dependencies = dependencies
@@ -114,7 +116,7 @@ export class Loop {
       retriesExhaustedAt: new Map(),
       stopped: this.#lifetime.signal,
       batchLock: new Semaphore(1),
-      committed: (result, ms) => this.#committed(result, ms),
+      committed: (result, ms) => (this.#suspectsLeft === 0 ? this.#committed(result, ms) : this.#committedSuspects(result, ms)),
     }
     detach(this.#lifetime.track(this.#run()))
   }
@@ -279,7 +281,9 @@ export class Loop {
     const entries = await this.#retryDuringOutage(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
     const commands = backlog.takeParked(keys, entries)
     await this.#retryDuringOutage(() => recordAttempt(home, commands))
+    this.#suspectsLeft = commands[0]?.entry.suspect === true ? commands.length : 0
     await this.#apply(commands, 'parked')
+    this.#suspectsLeft = 0
   }
 
   /**
@@ -335,6 +339,13 @@ export class Loop {
       this.#heartbeats.ended()
     }
     drainBulkQueues()
+  }
+
+  /** A commit clears the size of the group in home, so the size is recorded again for the rest of a group that was split. */
+  async #committedSuspects(result: BatchResult, ms: number): Promise<void> {
+    await this.#committed(result, ms)
+    this.#suspectsLeft -= result.outcomes.size + result.parked.length
+    if (this.#suspectsLeft > 0) await this.#retryDuringOutage(() => this.#dependencies.home.suspect([], this.#suspectsLeft))
   }
 
   async #committed(result: BatchResult, ms: number): Promise<void> {

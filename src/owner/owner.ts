@@ -159,6 +159,7 @@ export class Owner implements Link {
     this.#writeHealth = new WriteHealth(home, this.#lifetime, definition.commands)
     this.#exhaustedLimits = new ExhaustedLimits(definition.options, backlog.admission, publicNamesOf(definition.commands))
     this.#rateLimiter = new RateLimiter(definition.rates, definition.commands)
+    backlog.onDropped = (entry) => this.#rateLimiter.refund(entry.command, entry)
     this.stalls = new Stalls(definition.options.retryMaxMs)
     const costHistory = new CostHistory(definition.name)
     const recorder = new HistoryRecorder(dependencies.now)

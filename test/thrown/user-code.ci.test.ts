@@ -86,12 +86,15 @@ describe('an app', () => {
     )
     const { lines, logger } = memoryPino()
     const server = closing(createServer(app, { logger }))
+    const instances = new Set<unknown>()
     for (const at of places) {
       const url = `/queries/odd.get?at=${at}`
-      expect((await server.inject({ url })).json()).toMatchObject({ code: 'query-failed' })
-      expect((await server.inject({ url, headers: { 'x-at': String(at) } })).json()).toMatchObject({ code: 'identify-failed' })
+      const problems = [(await server.inject({ url })).json(), (await server.inject({ url, headers: { 'x-at': String(at) } })).json()]
+      expect(problems).toMatchObject([{ code: 'query-failed' }, { code: 'identify-failed' }])
+      for (const { instance } of problems) instances.add(instance)
     }
-    expect(lines).toHaveLength(2 * places.length)
+    // Values with the same description share a line.
+    expect(lines).toMatchObject([...instances].map((instance) => ({ instance })))
   })
 })
 

@@ -85,6 +85,16 @@ describe('a crowd', () => {
     expect(await resultsOf(crowd)).toEqual({ committed: 200 })
   })
 
+  it('gets back the rate of a request whose caller has left', async () => {
+    const n = await running({ rates: { key: { commands: 30, seconds: 3_600 } } })
+    const crowd = send(n, capacity, 'crowd')
+    const message = { command: 'note.batch', tenant: 'default', caller: '', input: '{"key":"default","value":1}' }
+    const flags = { patient: false, prompt: true, again: false, suspect: false }
+    const caller = { settled: () => {}, kept: () => {}, refused: () => {} }
+    for (let id = 0; id < 30; id++) n.app.link.take({ ...message, ...flags, id: String(id) }, caller).leave?.()
+    expect(await resultsOf([...crowd, ...send(n, 31)])).toEqual({ 'committed': capacity + 30, 'rate-limited': 1 })
+  })
+
   it('gets the storage error together while the storage fails, and is served after it recovers', async () => {
     const n = await running({ batchRetriesMax: 0 })
     const other = new DatabaseSync(join(n.dataDir, 'sums.sqlite'))

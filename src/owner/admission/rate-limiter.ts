@@ -59,6 +59,11 @@ export class RateLimiter {
     for (const counter of this.#countersByCommand.get(command) ?? []) counter.add(subjects)
   }
 
+  /** Undoes `count` for a command that was not accepted after all. */
+  refund(command: string, subjects: RateSubjects): void {
+    for (const counter of this.#countersByCommand.get(command) ?? []) counter.subtract(subjects)
+  }
+
   /**
    * Enforces the rate limits for a resent command that a previous owner may have accepted, and is called instead of
    * `check`. Such commands have separate rate counters, which this method checks and updates.
@@ -134,6 +139,12 @@ class RateCounter {
     this.#emptyAt.set(name, emptyAt)
     this.#sinceSweep = (this.#sinceSweep + 1) % sweepEveryCommands
     if (this.#sinceSweep === 0) this.#sweep(now)
+  }
+
+  subtract(subjects: RateSubjects): void {
+    const name = subjects[this.#scope]
+    const emptyAt = this.#emptyAt.get(name)
+    if (emptyAt !== undefined) this.#emptyAt.set(name, emptyAt - (this.#limit.seconds * 1_000) / this.#limit.commands)
   }
 
   /**

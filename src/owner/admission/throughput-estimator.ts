@@ -17,6 +17,8 @@ export class ThroughputEstimator {
   readonly #smallBatchMs = new TrimmedMean()
   #commandMs = new TrimmedMean()
   #rateMeasuredAt = 0
+  /** The time per command in the small batches since then. It can show that the rate has risen, but not that it has fallen. */
+  #commandMsMax = new TrimmedMean()
 
   constructor(batchCommandsMax: number) {
     this.#batchCommandsMax = batchCommandsMax
@@ -32,18 +34,20 @@ export class ThroughputEstimator {
   }
 
   recordBatch(commands: number, ms: number): void {
-    const isSmall = commands * 2 < this.#batchCommandsMax
-    if (isSmall) this.#smallBatchMs.add(ms)
-    if (this.#commandMs.hasSamples && this.#isRateOld) this.#commandMs = new TrimmedMean()
-    // A small batch can show that the rate has risen, but not that it has fallen.
-    if (isSmall && !(this.#commandMs.hasSamples && ms / commands < this.#commandMs.value)) return
+    if (commands * 2 < this.#batchCommandsMax) {
+      this.#smallBatchMs.add(ms)
+      this.#commandMsMax.add(ms / commands)
+      return
+    }
+    if (this.#isRateOld) this.#commandMs = new TrimmedMean()
     this.#commandMs.add(ms / commands)
     this.#rateMeasuredAt = performance.now()
+    this.#commandMsMax = new TrimmedMean()
   }
 
   /** Estimates how long it takes to apply this many commands, in milliseconds. */
   estimateMs(commands: number): number {
-    const byCommands = commands * this.#commandMs.value
+    const byCommands = commands * Math.min(this.#commandMs.value, this.#commandMsMax.value)
     if (this.#commandMs.isTrimmed) return byCommands
     const ms = Math.min(byCommands, Math.ceil(commands / this.#batchCommandsMax) * this.#smallBatchMs.value)
     return Number.isFinite(ms) ? ms : 0
@@ -53,10 +57,6 @@ export class ThroughputEstimator {
 class TrimmedMean {
   readonly #samples: number[] = []
   #value: number | null = Number.POSITIVE_INFINITY
-
-  get hasSamples(): boolean {
-    return this.#samples.length > 0
-  }
 
   get isTrimmed(): boolean {
     return this.#samples.length > slowestIgnored

@@ -195,6 +195,13 @@ describe('a request is refused at its arrival', () => {
     expect(fill()).toBe(Number.POSITIVE_INFINITY)
   })
 
+  it('but not because single commands have followed a stall', () => {
+    const { backlog, fill } = crowded({ batchCommandsMax: 512, expectedWaitMsMax: 86_400_000 })
+    backlog.admission.recordBatch(300, 2_000)
+    for (let batch = 0; batch < 20; batch++) backlog.admission.recordBatch(1, 3)
+    expect(fill()).toBe(Number.POSITIVE_INFINITY)
+  })
+
   it('only beyond 15,000 waiting callers with the default limits', () => {
     const { backlog, add } = crowded({ batchCommandsMax: 512 })
     for (let buyer = 0; buyer < 15_000; buyer++) add(`buyer-${buyer}`, { tenant: `buyer-${buyer}` })

@@ -110,7 +110,7 @@ export class WaitingRoom implements Iterable<CommandState> {
 
   /** Removes and returns the next `count` requests. More are returned if further requests must be stored now. */
   take(count: number): CommandState[] {
-    const taken = this.takeOverdue(Math.floor(count / 2))
+    const taken = this.overdue(Math.floor(count / 2)).map((command) => this.#remove(command))
     while (taken.length < count && this.size > 0) taken.push(this.#remove(this.#queue.nextTurn() as CommandState))
     const arrivedBy = performance.now() - storeWaitMsMax
     for (const command of this.#toStore)
@@ -118,10 +118,14 @@ export class WaitingRoom implements Iterable<CommandState> {
     return taken
   }
 
-  takeOverdue(countMax = Number.POSITIVE_INFINITY): CommandState[] {
-    const taken: CommandState[] = []
-    while (taken.length < countMax && this.oldestMs > this.#waitMsMax) taken.push(this.#remove(this.#all.first as CommandState))
-    return taken
+  overdue(countMax = Number.POSITIVE_INFINITY): CommandState[] {
+    const found: CommandState[] = []
+    const arrivedBy = performance.now() - this.#waitMsMax
+    for (const command of this.#all) {
+      if (found.length === countMax || command.takenAt >= arrivedBy) break
+      found.push(command)
+    }
+    return found
   }
 
   /** Removes and returns the requests for a key in order of arrival: all of them, or those up to and including `last`. */

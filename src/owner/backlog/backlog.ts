@@ -66,6 +66,8 @@ export function nextAppend(commands: readonly Command[], bytesMax: number): read
 export class Backlog {
   readonly admission: AdmissionControl
   readonly callers: Callers
+  /** Called for a request that leaves the waiting room without being accepted. */
+  onDropped: (entry: Entry) => void = () => {}
   readonly #limits: Limits
   readonly #commands: ReadonlyMap<string, AnyCommand>
   readonly #bulkQueue: BulkQueue<CommandState>
@@ -287,8 +289,7 @@ export class Backlog {
 
   /** Refuses and returns the requests that have been in the waiting room for longer than its limit. */
   refuseOverdue(error: HeadraceError): readonly Command[] {
-    const overdue = this.#room.takeOverdue()
-    for (const command of overdue) command.stage = 'over'
+    const overdue = this.#room.overdue()
     this.refuse(overdue, error)
     return overdue
   }
@@ -487,7 +488,10 @@ export class Backlog {
   refuse(commands: readonly Command[], error: HeadraceError): void {
     for (const command of commands as readonly CommandState[]) {
       if (command.stage === 'home' && !command.inHome) this.#spilling -= 1
-      if (command.stage === 'room') this.#room.delete(command)
+      if (command.stage === 'room') {
+        this.#room.delete(command)
+        this.onDropped(command.entry)
+      }
       command.stage = 'over'
       this.callers.sendReplies([{ waiter: command, reply: this.callers.refusalFor(command, error) }])
       this.callers.refuse(command.entry.id, null, error)

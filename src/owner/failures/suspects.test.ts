@@ -4,8 +4,11 @@
  */
 import { cpSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
+import { z } from 'zod'
 import { collectEvents, type Notes, type NotesOptions, createNotesApp, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { entryFor } from '../../../test/support/commands.ts'
+import { sqlite } from '../../entries/sqlite.ts'
+import { accept, command, defineApp } from '../../index.ts'
 import { SuspectGroups } from './suspects.ts'
 
 const killer = 13
@@ -33,7 +36,7 @@ async function startRun(options: NotesOptions = {}) {
   return { n, state }
 }
 
-const drained = (n: Notes) => expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(0)
+const drained = (n: Pick<Notes, 'app'>) => expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(0)
 
 /** Enqueues the note commands while the owner is blocked, so that they are persisted in home before they run. */
 async function store(n: Notes, entries: readonly (readonly [key: string, value: number])[]): Promise<void> {
@@ -150,6 +153,41 @@ describe('with full batches,', () => {
     expect(await n.app.deadLetters.list()).toMatchObject([{ code: 'handler-died', key: 'k2', attempts: 1, kills: 0 }])
     const byKey = (notes: readonly (readonly [string, number])[]) => notes.toSorted(([a], [b]) => a.localeCompare(b))
     expect(byKey(n.effects().map(({ key, value }) => [key, value]))).toEqual(byKey(sent.filter(([, value]) => value !== killer)))
+  })
+
+  it('a group that is split because a suspect fails does not undo the halving', async () => {
+    /** `save` throws for the key 'flaky' if `isFailing`, so the failing command is not known, and its batch is split. */
+    const run = async (isFailing: boolean, dataDir = temporaryFolder()) => {
+      const state = { death: null as string | null }
+      const book = sqlite('book', { schema: 'create table if not exists note (n integer)' })
+      const put = command('note.put', {
+        input: z.string(),
+        key: (key) => key,
+        databases: { book },
+        load: () => null,
+        decide: () => accept(),
+        save(_state, accepted) {
+          for (const { key } of accepted) {
+            if (key === 'flaky' && isFailing) throw new Error('flaky')
+            if (key !== 'killer' || state.death !== null) continue
+            state.death = temporaryFolder()
+            cpSync(dataDir, state.death, { recursive: true })
+          }
+        },
+      })
+      const app = await startForTest(defineApp({ name: 'notes', commands: [put], dataDir, retryBaseMs: 1, retryMaxMs: 1 }))
+      return { app, put, state }
+    }
+    let last = await run(false)
+    await Promise.all(['flaky', 'killer', ...'abcdefghijklmn'].map((key) => last.app.enqueue(last.put, key)))
+    await drained(last)
+    let deaths = 0
+    for (; last.state.death !== null && deaths < 20; deaths++) {
+      await last.app.stop()
+      last = await run(deaths > 0, last.state.death)
+      await drained(last)
+    }
+    expect(deaths).toBeLessThanOrEqual(8)
   })
 
   it('suspects that keep failing do not hide the crashing command in a group', () => {
