@@ -20,13 +20,15 @@ const files = {
   'index.html': read('src/console/index.html'),
   'icon.svg': read('src/console/icon.svg'),
   'console.js': `${licenses()}\n${output[0].code}`,
-  'console.css': [read('node_modules/uplot/dist/uPlot.min.css'), ...styleSheets.map(compactStyleSheet)].join('\n'),
+  'console.css': ['node_modules/uplot/dist/uPlot.min.css', ...styleSheets.map((name) => `src/console/styles/${name}.css`)]
+    .map(compactStyleSheet)
+    .join('\n'),
 }
 fs.mkdirSync('dist/console', { recursive: true })
 fs.writeFileSync('dist/console/files.json', JSON.stringify(files))
 
-function compactStyleSheet(name) {
-  return read(`src/console/styles/${name}.css`)
+function compactStyleSheet(file) {
+  return read(file)
     .replace(/\/\*[\s\S]*?\*\//g, '')
     .replace(/\s*\n\s*/g, ' ')
     .replace(/ ?([{};]) ?/g, '$1')
