@@ -46,7 +46,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
       .checkCommand(command, sender)
       .then(() => startBulkResponse(edge, body, reply, { command, sender, preference }))
       .then((stream) => reply.send(stream))
-      .catch((error: Error) => reply.send(error))
+      .catch((error: Error) => paceRefusal(error, () => reply.send(error)))
     return
   }
   const id = readIdempotencyKey(headers['idempotency-key'])

@@ -47,7 +47,7 @@ export class AdmissionControl {
 
   constructor(limits: Limits, counts: HomeCounts) {
     this.#limits = limits
-    this.throughput = new ThroughputEstimator(limits.batchCommandsMax)
+    this.throughput = new ThroughputEstimator(limits)
     this.inHome = counts.waiting
     this.bytesInHome = counts.waitingBytes
     this.parked = counts.parked
@@ -82,9 +82,9 @@ export class AdmissionControl {
     return this.isHomeFull || this.events >= eventsMax || this.deadEvents >= this.deadEventsMax || this.outcomes >= outcomesMax
   }
 
-  recordBatch(commands: number, ms: number): void {
+  recordBatch(commands: number, ms: number, bytes = 0): void {
     this.decided += commands
-    if (commands > 0) this.throughput.recordBatch(commands, ms)
+    if (commands > 0) this.throughput.recordBatch(commands, ms, bytes)
   }
 
   /**

@@ -6,6 +6,9 @@
  * rate of full batches. Until several batches have been at least half full, a full batch is assumed to take no longer
  * than a small one.
  */
+import type { Limits } from '../../app/options.ts'
+
+type BatchLimits = Pick<Limits, 'batchCommandsMax' | 'batchBytesMax'>
 
 const samplesMax = 8
 const slowestIgnored = 2
@@ -13,15 +16,15 @@ const slowestIgnored = 2
 const rateAgeMsMax = 60_000
 
 export class ThroughputEstimator {
-  readonly #batchCommandsMax: number
+  readonly #limits: BatchLimits
   readonly #smallBatchMs = new TrimmedMean()
   #commandMs = new TrimmedMean()
   #rateMeasuredAt = 0
   /** The time per command in the small batches since then. It can show that the rate has risen, but not that it has fallen. */
   #commandMsMax = new TrimmedMean()
 
-  constructor(batchCommandsMax: number) {
-    this.#batchCommandsMax = batchCommandsMax
+  constructor(limits: BatchLimits) {
+    this.#limits = limits
   }
 
   /** False while there are too few batches to leave out the slowest ones, and while their rate is out of date. */
@@ -33,13 +36,13 @@ export class ThroughputEstimator {
     return performance.now() - this.#rateMeasuredAt > rateAgeMsMax
   }
 
-  recordBatch(commands: number, ms: number): void {
-    if (commands * 2 < this.#batchCommandsMax) {
+  recordBatch(commands: number, ms: number, bytes: number): void {
+    if (this.#isRateOld) this.#commandMs = new TrimmedMean()
+    if (commands * 2 < this.#limits.batchCommandsMax && bytes * 2 < this.#limits.batchBytesMax) {
       this.#smallBatchMs.add(ms)
       this.#commandMsMax.add(ms / commands)
       return
     }
-    if (this.#isRateOld) this.#commandMs = new TrimmedMean()
     this.#commandMs.add(ms / commands)
     this.#rateMeasuredAt = performance.now()
     this.#commandMsMax = new TrimmedMean()
@@ -49,7 +52,7 @@ export class ThroughputEstimator {
   estimateMs(commands: number): number {
     const byCommands = commands * Math.min(this.#commandMs.value, this.#commandMsMax.value)
     if (this.#commandMs.isTrimmed) return byCommands
-    const ms = Math.min(byCommands, Math.ceil(commands / this.#batchCommandsMax) * this.#smallBatchMs.value)
+    const ms = Math.min(byCommands, Math.ceil(commands / this.#limits.batchCommandsMax) * this.#smallBatchMs.value)
     return Number.isFinite(ms) ? ms : 0
   }
 }

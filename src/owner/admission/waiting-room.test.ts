@@ -84,6 +84,14 @@ describe('a request that does not fit into the next batch', () => {
     expect([replies, backlog.admission.callers]).toEqual([['f wait-aborted'], 6])
   })
 
+  it('is reported as dropped only if it is no resend', () => {
+    const { backlog, add } = crowded()
+    const dropped: string[] = []
+    backlog.onDropped = ({ id }) => dropped.push(callerId(id))
+    for (const taken of [add('first'), add('resent', { again: true })]) taken.leave()
+    expect(dropped).toEqual(['first'])
+  })
+
   it('gets one reply when the backlog closes', () => {
     const { backlog, replies, add } = crowded()
     const taken = add('e')
@@ -156,6 +164,20 @@ describe('a request is refused at its arrival', () => {
     const { fill, measure, replies } = crowded()
     measure(100, 100, 100)
     expect([fill({ priority }), replies]).toEqual([expected, []])
+  })
+
+  it('also if batchBytesMax limits the batches', () => {
+    const { backlog, fill } = crowded({ batchBytesMax: 1_024 })
+    for (let batch = 0; batch < 3; batch++) backlog.admission.recordBatch(1, 100, 1_000)
+    expect(fill()).toBe(47)
+  })
+
+  it('by the time of small batches, once the rate of full batches is out of date', () => {
+    const { backlog, fill, measure } = crowded()
+    measure(1, 1, 1)
+    vi.advanceTimersByTime(60_001)
+    for (let batch = 0; batch < 3; batch++) backlog.admission.recordBatch(1, 100)
+    expect(fill()).toBe(197)
   })
 
   it('earlier if waitingRoomMsMax is lower', () => {

@@ -66,7 +66,7 @@ export function nextAppend(commands: readonly Command[], bytesMax: number): read
 export class Backlog {
   readonly admission: AdmissionControl
   readonly callers: Callers
-  /** Called for a request that leaves the waiting room without being accepted. */
+  /** Called for a request that leaves the waiting room without being accepted, unless an earlier copy may be applied. */
   onDropped: (entry: Entry) => void = () => {}
   readonly #limits: Limits
   readonly #commands: ReadonlyMap<string, AnyCommand>
@@ -490,7 +490,7 @@ export class Backlog {
       if (command.stage === 'home' && !command.inHome) this.#spilling -= 1
       if (command.stage === 'room') {
         this.#room.delete(command)
-        this.onDropped(command.entry)
+        if (!this.callers.resent.has(command)) this.onDropped(command.entry)
       }
       command.stage = 'over'
       this.callers.sendReplies([{ waiter: command, reply: this.callers.refusalFor(command, error) }])
@@ -502,12 +502,14 @@ export class Backlog {
   committed(result: BatchResult, ms: number): PendingReply[] {
     const replies: PendingReply[] = []
     const drained = new Set<string>()
+    let bytes = 0
     if (result.committed.visible !== null) for (const outcome of outcomesAwaitingVisibility(result)) this.callers.hide(outcome)
     // Handle duplicates first, because the original command may be in the same batch.
     for (const [command, known] of result.duplicatesInHome as ReadonlyMap<CommandState, KnownId>) this.#handleDuplicate(command, known)
     for (const [command, outcome] of result.outcomes as ReadonlyMap<CommandState, StoredOutcome>) {
       if (command.parked) drained.add(command.entry.key)
       if (command.parked && command.entry.suspect) this.#suspects.recordOutcome()
+      bytes += command.entry.input.length
       this.#leaveHome(command)
       this.#complete(replies, command, outcome)
     }
@@ -528,7 +530,7 @@ export class Backlog {
     this.admission.outcomes += decided
     this.admission.events += result.events
     this.admission.deadLettersAdded(result.dead)
-    this.admission.recordBatch(decided, ms)
+    this.admission.recordBatch(decided, ms, bytes)
     return replies
   }
 
