@@ -110,6 +110,8 @@ export class LinkClient implements Link {
   #lostTimer: NodeJS.Timeout | undefined
   #flushing = false
   #lastMetrics = '[]'
+  /** Equal refusals share one error, because a crowd can cause thousands a second, and each error captures a stack. */
+  #lastRefusal: { readonly text: string; readonly error: HeadraceError } | null = null
   /**
    * The oldest ping that has no reply yet, and the time when it was sent. The owner reads messages in order, so a reply
    * proves that it has read all earlier calls.
@@ -398,8 +400,9 @@ export class LinkClient implements Link {
       if (call instanceof OutboundRequest) call.reply.resolve(text)
     } else if (kind === toEdge.refused) {
       const number = frame.number()
-      const error = deserializeError(frame.text())
-      this.#remove(number)?.fail(error)
+      const text = frame.text()
+      if (this.#lastRefusal?.text !== text) this.#lastRefusal = { text, error: deserializeError(text) }
+      this.#remove(number)?.fail(this.#lastRefusal.error)
     } else if (kind === toEdge.persisted) {
       const call = this.#remove(frame.number())
       if (call instanceof OutboundCommand) call.caller.kept()
