@@ -82,9 +82,9 @@ export class AdmissionControl {
     return this.isHomeFull || this.events >= eventsMax || this.deadEvents >= this.deadEventsMax || this.outcomes >= outcomesMax
   }
 
-  recordBatch(commands: number, ms: number, bytes = 0): void {
+  recordBatch(commands: number, ms: number): void {
     this.decided += commands
-    if (commands > 0) this.throughput.recordBatch(commands, ms, bytes)
+    if (commands > 0) this.throughput.recordBatch(commands, ms)
   }
 
   /**

@@ -12,47 +12,43 @@ type BatchLimits = Pick<Limits, 'batchCommandsMax' | 'batchBytesMax'>
 
 const samplesMax = 8
 const slowestIgnored = 2
-/** An older rate of full batches says little about the next crowd, which may send other commands. */
-const rateAgeMsMax = 60_000
+/** Older batches say little about the next crowd, which may send other commands. */
+const ageMsMax = 60_000
 
 export class ThroughputEstimator {
   readonly #limits: BatchLimits
   readonly #smallBatchMs = new TrimmedMean()
-  #commandMs = new TrimmedMean()
-  #rateMeasuredAt = 0
-  /** The time per command in the small batches since then. It can show that the rate has risen, but not that it has fallen. */
-  #commandMsMax = new TrimmedMean()
+  readonly #commandMs = new TrimmedMean()
+  /** The time per command in the small batches since the last full one. It can show that the rate has risen, but not that it has fallen. */
+  readonly #commandMsMax = new TrimmedMean()
 
   constructor(limits: BatchLimits) {
     this.#limits = limits
   }
 
-  /** False while there are too few batches to leave out the slowest ones, and while their rate is out of date. */
+  /** False while there are too few recent batches to leave out the slowest ones. */
   get isKnown(): boolean {
-    return this.#commandMs.isTrimmed ? !this.#isRateOld : this.#smallBatchMs.isTrimmed
+    const used = this.#commandMs.isTrimmed ? this.#commandMs : this.#smallBatchMs
+    return used.isTrimmed && !used.isOld
   }
 
-  get #isRateOld(): boolean {
-    return performance.now() - this.#rateMeasuredAt > rateAgeMsMax
-  }
-
-  recordBatch(commands: number, ms: number, bytes: number): void {
-    if (this.#isRateOld) this.#commandMs = new TrimmedMean()
-    if (commands * 2 < this.#limits.batchCommandsMax && bytes * 2 < this.#limits.batchBytesMax) {
+  recordBatch(commands: number, ms: number): void {
+    for (const mean of [this.#commandMs, this.#smallBatchMs, this.#commandMsMax]) if (mean.isOld) mean.clear()
+    if (commands * 2 >= this.#limits.batchCommandsMax) {
+      this.#commandMs.add(ms / commands)
+      this.#commandMsMax.clear()
+    } else {
       this.#smallBatchMs.add(ms)
       this.#commandMsMax.add(ms / commands)
-      return
     }
-    this.#commandMs.add(ms / commands)
-    this.#rateMeasuredAt = performance.now()
-    this.#commandMsMax = new TrimmedMean()
   }
 
-  /** Estimates how long it takes to apply this many commands, in milliseconds. */
-  estimateMs(commands: number): number {
+  /** Estimates how long it takes to apply this many commands with this total input size, in milliseconds. */
+  estimateMs(commands: number, bytes = 0): number {
     const byCommands = commands * Math.min(this.#commandMs.value, this.#commandMsMax.value)
     if (this.#commandMs.isTrimmed) return byCommands
-    const ms = Math.min(byCommands, Math.ceil(commands / this.#limits.batchCommandsMax) * this.#smallBatchMs.value)
+    const batches = Math.ceil(Math.max(commands / this.#limits.batchCommandsMax, bytes / this.#limits.batchBytesMax))
+    const ms = Math.min(byCommands, batches * this.#smallBatchMs.value)
     return Number.isFinite(ms) ? ms : 0
   }
 }
@@ -60,6 +56,11 @@ export class ThroughputEstimator {
 class TrimmedMean {
   readonly #samples: number[] = []
   #value: number | null = Number.POSITIVE_INFINITY
+  #addedAt = 0
+
+  get isOld(): boolean {
+    return performance.now() - this.#addedAt > ageMsMax
+  }
 
   get isTrimmed(): boolean {
     return this.#samples.length > slowestIgnored
@@ -76,5 +77,11 @@ class TrimmedMean {
   add(sample: number): void {
     if (this.#samples.push(sample) > samplesMax) this.#samples.shift()
     this.#value = null
+    this.#addedAt = performance.now()
+  }
+
+  clear(): void {
+    this.#samples.length = 0
+    this.#value = Number.POSITIVE_INFINITY
   }
 }

@@ -168,8 +168,8 @@ describe('a request is refused at its arrival', () => {
 
   it('also if batchBytesMax limits the batches', () => {
     const { backlog, fill } = crowded({ batchBytesMax: 1_024 })
-    for (let batch = 0; batch < 3; batch++) backlog.admission.recordBatch(1, 100, 1_000)
-    expect(fill()).toBe(47)
+    for (let batch = 0; batch < 3; batch++) backlog.admission.recordBatch(1, 100)
+    expect(fill({ input: 'x'.repeat(1_024) })).toBe(51)
   })
 
   it('by the time of small batches, once the rate of full batches is out of date', () => {
@@ -209,6 +209,14 @@ describe('a request is refused at its arrival', () => {
 
   it.each<[string, (backlog: Backlog) => void]>([
     ['a minute has passed', () => vi.advanceTimersByTime(60_001)],
+    [
+      'a minute has passed since slow small batches, and one batch has followed',
+      ({ admission }) => {
+        for (let batch = 0; batch < 8; batch++) admission.recordBatch(1, 800)
+        vi.advanceTimersByTime(60_001)
+        admission.recordBatch(1, 1)
+      },
+    ],
     ['small batches have been faster', ({ admission }) => Array.from({ length: 8 }, () => admission.recordBatch(1, 0.1))],
   ])('but not because of slow batches, after %s', (_, after) => {
     const { backlog, fill, measure } = crowded({ expectedWaitMsMax: 86_400_000 })

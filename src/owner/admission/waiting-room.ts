@@ -75,9 +75,10 @@ export class WaitingRoom implements Iterable<CommandState> {
     const { inFlightMax, memoryBytesMax } = this.#limits
     const { throughput, commandsAhead } = this.#admission
     const ahead = this.#queue.countAhead(flow)
-    if (throughput.isKnown && throughput.estimateMs(commandsAhead + ahead) > wait * this.#waitMsMax) return this.#tooSlow
+    const meanBytes = this.#bytes / (this.size || 1)
+    if (throughput.isKnown && throughput.estimateMs(commandsAhead + ahead, ahead * meanBytes) > wait * this.#waitMsMax) return this.#tooSlow
     if (this.size === 0) return null
-    const shareOfOne = Math.max(1 / inFlightMax, this.#bytes / this.size / memoryBytesMax)
+    const shareOfOne = Math.max(1 / inFlightMax, meanBytes / memoryBytesMax)
     return ahead * shareOfOne >= memory || !this.hasCapacity(bytes) ? this.#tooFull : null
   }
 

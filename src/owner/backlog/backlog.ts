@@ -502,14 +502,12 @@ export class Backlog {
   committed(result: BatchResult, ms: number): PendingReply[] {
     const replies: PendingReply[] = []
     const drained = new Set<string>()
-    let bytes = 0
     if (result.committed.visible !== null) for (const outcome of outcomesAwaitingVisibility(result)) this.callers.hide(outcome)
     // Handle duplicates first, because the original command may be in the same batch.
     for (const [command, known] of result.duplicatesInHome as ReadonlyMap<CommandState, KnownId>) this.#handleDuplicate(command, known)
     for (const [command, outcome] of result.outcomes as ReadonlyMap<CommandState, StoredOutcome>) {
       if (command.parked) drained.add(command.entry.key)
       if (command.parked && command.entry.suspect) this.#suspects.recordOutcome()
-      bytes += command.entry.input.length
       this.#leaveHome(command)
       this.#complete(replies, command, outcome)
     }
@@ -530,7 +528,7 @@ export class Backlog {
     this.admission.outcomes += decided
     this.admission.events += result.events
     this.admission.deadLettersAdded(result.dead)
-    this.admission.recordBatch(decided, ms, bytes)
+    this.admission.recordBatch(decided, ms)
     return replies
   }
 
