@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { AdmissionControl } from './admission-control.ts'
 import { type AppOptions, resolveOptions } from '../../app/options.ts'
 
@@ -73,6 +73,24 @@ describe('the expected wait', () => {
     load.recordBatch(100, 4_500)
     load.ready = 1_000
     expect(load.expectedWaitMs).toBeLessThan(10_000)
+  })
+
+  it('counts the batches that large inputs need', () => {
+    const load = admissionOf({ batchBytesMax: 10_000 })
+    load.recordBatch(10, 100)
+    Object.assign(load, { inHome: 1_000, bytesInHome: 1_000_000 })
+    expect(load.expectedWaitMs).toBe(10_000)
+  })
+
+  it('ignores a stall in the first batch after a long pause', () => {
+    vi.useFakeTimers({ toFake: ['performance'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const load = admissionOf()
+    for (let batch = 0; batch < 8; batch++) load.recordBatch(1, 5)
+    vi.advanceTimersByTime(600_000)
+    load.recordBatch(1, 3_000)
+    load.ready = 1_000
+    expect(load.expectedWaitMs).toBe(50)
   })
 
   it('excludes parked commands, and is never negative', () => {

@@ -19,8 +19,10 @@ export class AdmissionControl {
   callers = 0
   /** The number of requests in the waiting room. */
   inRoom = 0
+  roomBytes = 0
   /** The number of accepted commands that are in memory and are not persisted in home. */
   ready = 0
+  readyBytes = 0
   /** The number of commands that are persisted in home, including parked commands. */
   inHome: number
   bytesInHome: number
@@ -63,7 +65,17 @@ export class AdmissionControl {
 
   /** The expected wait of a new command, in milliseconds. Parked commands are not counted, because they do not delay other commands. */
   get expectedWaitMs(): number {
-    return this.throughput.estimateMs(this.commandsAhead + this.inRoom)
+    return this.throughput.estimateMs(this.commandsAhead + this.inRoom, this.bytesAhead + this.roomBytes)
+  }
+
+  /** The approximate input size of `commandsAhead`. */
+  get bytesAhead(): number {
+    return this.readyBytes + (this.inHome > this.parked ? this.bytesInHome * (1 - this.parked / this.inHome) : 0)
+  }
+
+  /** How many batches `commandsAhead` would fill. */
+  get batchesAhead(): number {
+    return Math.max(this.commandsAhead / this.#limits.batchCommandsMax, this.bytesAhead / this.#limits.batchBytesMax)
   }
 
   /** The number of accepted commands that are queued ahead of a new command. */
@@ -93,7 +105,9 @@ export class AdmissionControl {
    */
   refusal(bytes: number, outcomesMax = this.#limits.outcomesMax, scheduledMax = this.scheduledMax): HeadraceError | null {
     const { inFlightMax, waitingCommandsMax, waitingBytesMax, expectedWaitMsMax, eventsMax } = this.#limits
-    const { callers, bytesInHome, events, outcomes, expectedWaitMs } = this
+    const { callers, bytesInHome, events, outcomes } = this
+    // The waiting room is left out, because it knows which of its requests are ahead of this command.
+    const expectedWaitMs = this.throughput.estimateMs(this.commandsAhead, this.bytesAhead)
     const waiting = this.inHome + this.inQueue
     const refused = (code: 'overloaded' | 'queue-full' | 'queue-slow', message: string): HeadraceError =>
       new HeadraceError(code, message, { retryAfterMs: Math.min(retryAfterMaxMs, Math.max(retryAfterMinMs, expectedWaitMs / 2)) })
@@ -157,6 +171,11 @@ export class AdmissionControl {
   deadLettersRemoved(count: number): void {
     this.deadLetters -= count
     if (this.deadLetters < this.deadLettersMax) this.#failingCommands.clear()
+  }
+
+  adjustReady(commands: 1 | -1, bytes: number): void {
+    this.ready += commands
+    this.readyBytes += commands * bytes
   }
 
   /** Updates the counters after a command was added to home (1) or removed from home (-1). */

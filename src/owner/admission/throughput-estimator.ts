@@ -33,7 +33,8 @@ export class ThroughputEstimator {
   }
 
   recordBatch(commands: number, ms: number): void {
-    for (const mean of [this.#commandMs, this.#smallBatchMs, this.#commandMsMax]) if (mean.isOld) mean.clear()
+    for (const mean of [this.#commandMs, this.#commandMsMax]) if (mean.isOld) mean.clear()
+    if (this.#smallBatchMs.isOld) this.#smallBatchMs.keepFastest()
     if (commands * 2 >= this.#limits.batchCommandsMax) {
       this.#commandMs.add(ms / commands)
       this.#commandMsMax.clear()
@@ -44,7 +45,7 @@ export class ThroughputEstimator {
   }
 
   /** Estimates how long it takes to apply this many commands with this total input size, in milliseconds. */
-  estimateMs(commands: number, bytes = 0): number {
+  estimateMs(commands: number, bytes: number): number {
     const byCommands = commands * Math.min(this.#commandMs.value, this.#commandMsMax.value)
     if (this.#commandMs.isTrimmed) return byCommands
     const batches = Math.ceil(Math.max(commands / this.#limits.batchCommandsMax, bytes / this.#limits.batchBytesMax))
@@ -78,6 +79,13 @@ class TrimmedMean {
     if (this.#samples.push(sample) > samplesMax) this.#samples.shift()
     this.#value = null
     this.#addedAt = performance.now()
+  }
+
+  /** The remaining sample keeps a stall in the next batch from deciding alone. */
+  keepFastest(): void {
+    if (this.#samples.length < 2) return
+    this.#samples.splice(0, samplesMax, Math.min(...this.#samples))
+    this.#value = null
   }
 
   clear(): void {

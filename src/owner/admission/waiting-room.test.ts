@@ -101,6 +101,14 @@ describe('a request that does not fit into the next batch', () => {
     expect([replies.slice(4), backlog.room.size, backlog.admission.callers]).toEqual([['e stopping'], 0, 0])
   })
 
+  it('is not accepted while large inputs fill the next batch', () => {
+    const { backlog, addAll, nextBatch, skipFirstBatch } = crowded({ batchBytesMax: 1_024 })
+    skipFirstBatch()
+    addAll('efghijkl', { input: 'x'.repeat(512) })
+    expect(backlog.room.size).toBe(6)
+    expect([nextBatch(), nextBatch(), backlog.room.size]).toEqual([['e', 'f'], ['g', 'h'], 4])
+  })
+
   it('is not starved by commands that bypass the room', () => {
     const { add, addAll, nextBatch } = crowded()
     add('waiting')
@@ -169,7 +177,7 @@ describe('a request is refused at its arrival', () => {
   it('also if batchBytesMax limits the batches', () => {
     const { backlog, fill } = crowded({ batchBytesMax: 1_024 })
     for (let batch = 0; batch < 3; batch++) backlog.admission.recordBatch(1, 100)
-    expect(fill({ input: 'x'.repeat(1_024) })).toBe(51)
+    expect(fill({ input: 'x'.repeat(1_024) })).toBe(50)
   })
 
   it('by the time of small batches, once the rate of full batches is out of date', () => {
@@ -189,7 +197,7 @@ describe('a request is refused at its arrival', () => {
   it.each([[[]], [[9_000]], [[9_000, 9_000]], [[9_000, 9_000, 1]], [[1, 1, 1, 9_000]]])(
     'but not because of batches of %j ms',
     (batchesMs) => {
-      const { fill, measure } = crowded({ expectedWaitMsMax: 86_400_000 })
+      const { fill, measure } = crowded()
       measure(...batchesMs)
       expect(fill()).toBe(Number.POSITIVE_INFINITY)
     },
@@ -219,14 +227,14 @@ describe('a request is refused at its arrival', () => {
     ],
     ['small batches have been faster', ({ admission }) => Array.from({ length: 8 }, () => admission.recordBatch(1, 0.1))],
   ])('but not because of slow batches, after %s', (_, after) => {
-    const { backlog, fill, measure } = crowded({ expectedWaitMsMax: 86_400_000 })
+    const { backlog, fill, measure } = crowded()
     measure(100, 100, 100)
     after(backlog)
     expect(fill()).toBe(Number.POSITIVE_INFINITY)
   })
 
   it('but not because single commands have followed a stall', () => {
-    const { backlog, fill } = crowded({ batchCommandsMax: 512, expectedWaitMsMax: 86_400_000 })
+    const { backlog, fill } = crowded({ batchCommandsMax: 512 })
     backlog.admission.recordBatch(300, 2_000)
     for (let batch = 0; batch < 20; batch++) backlog.admission.recordBatch(1, 3)
     expect(fill()).toBe(Number.POSITIVE_INFINITY)

@@ -36,23 +36,26 @@ export class WaitingRoom implements Iterable<CommandState> {
   readonly #all = new FifoSet<CommandState>()
   readonly #byKey = new Map<string, FifoSet<CommandState>>()
   readonly #toStore = new Set<CommandState>()
-  #bytes = 0
   /** A crowd shares these errors, because creating an error costs more than admitting a request. */
   readonly #tooSlow: HeadraceError
   readonly #tooFull: HeadraceError
 
   constructor(limits: Limits, admission: AdmissionControl) {
     this.#limits = limits
-    this.#waitMsMax = limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default
+    this.#waitMsMax = Math.min(limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default, limits.expectedWaitMsMax)
     this.#admission = admission
     const refusal = (reason: string): HeadraceError =>
       new HeadraceError('queue-slow', `${reason} Send the command again after the pause.`, { retryAfterMs: 1_000 })
-    this.#tooSlow = refusal(`The command would wait too long; waitingRoomMsMax is ${this.#waitMsMax} ms.`)
+    this.#tooSlow = refusal(`The command would wait too long; waitingRoomMsMax and expectedWaitMsMax allow ${this.#waitMsMax} ms.`)
     this.#tooFull = refusal(`The waiting room is full; inFlightMax is ${limits.inFlightMax}, memoryBytesMax ${limits.memoryBytesMax}.`)
   }
 
   get size(): number {
     return this.#all.size
+  }
+
+  get meanBytes(): number {
+    return this.#admission.roomBytes / (this.size || 1)
   }
 
   /** How long the oldest request has waited, in milliseconds. */
@@ -66,17 +69,18 @@ export class WaitingRoom implements Iterable<CommandState> {
   }
 
   hasCapacity(bytes: number): boolean {
-    return this.#bytes + bytes <= this.#limits.memoryBytesMax
+    return this.#admission.roomBytes + bytes <= this.#limits.memoryBytesMax
   }
 
   /** Returns the error with which a new request is refused, or null if it may wait. */
   refusal(flow: Flow, bytes: number, priority: Priority = 'normal'): HeadraceError | null {
     const { wait, memory } = allowances[priority]
     const { inFlightMax, memoryBytesMax } = this.#limits
-    const { throughput, commandsAhead } = this.#admission
+    const { throughput, commandsAhead, bytesAhead } = this.#admission
     const ahead = this.#queue.countAhead(flow)
-    const meanBytes = this.#bytes / (this.size || 1)
-    if (throughput.isKnown && throughput.estimateMs(commandsAhead + ahead, ahead * meanBytes) > wait * this.#waitMsMax) return this.#tooSlow
+    const { meanBytes } = this
+    if (throughput.isKnown && throughput.estimateMs(commandsAhead + ahead, bytesAhead + ahead * meanBytes) > wait * this.#waitMsMax)
+      return this.#tooSlow
     if (this.size === 0) return null
     const shareOfOne = Math.max(1 / inFlightMax, meanBytes / memoryBytesMax)
     return ahead * shareOfOne >= memory || !this.hasCapacity(bytes) ? this.#tooFull : null
@@ -87,7 +91,7 @@ export class WaitingRoom implements Iterable<CommandState> {
     this.#all.add(command)
     entryOf(this.#byKey, command.entry.key, () => new FifoSet()).add(command)
     if (command.persistRequested) this.storeSoon(command)
-    this.#bytes += command.entry.input.length
+    this.#admission.roomBytes += command.entry.input.length
     this.#admission.inRoom += 1
   }
 
@@ -105,7 +109,7 @@ export class WaitingRoom implements Iterable<CommandState> {
     this.#queue.delete(command)
     this.#all.delete(command)
     this.#toStore.delete(command)
-    this.#bytes -= input.length
+    this.#admission.roomBytes -= input.length
     this.#admission.inRoom -= 1
   }
 

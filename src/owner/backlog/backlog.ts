@@ -196,7 +196,7 @@ export class Backlog {
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
     const entry = entryOf(checked, message, 0)
-    const mustWait = prompt && (this.#room.size > 0 || this.admission.commandsAhead >= this.#limits.batchCommandsMax)
+    const mustWait = prompt && (this.#room.size > 0 || this.admission.batchesAhead >= 1)
     const roomRefusal = mustWait && !again ? this.#room.refusal(entry, input.length, checked.command.options.priority) : null
     if (roomRefusal !== null) throw roomRefusal
     const command = new CommandState(entry, checked.command, checked, caller, 'gate', this.#callerRequests)
@@ -282,9 +282,10 @@ export class Backlog {
    */
   acceptFromRoom(): void {
     if (this.#room.size === 0) return
-    const { batchCommandsMax } = this.#limits
-    const half = Math.ceil((this.#batch.length || batchCommandsMax) / 2)
-    for (const command of this.#room.take(Math.max(half, batchCommandsMax - this.admission.commandsAhead))) this.#accept(command)
+    const batchSize = Math.min(this.#limits.batchCommandsMax, this.#limits.batchBytesMax / this.#room.meanBytes)
+    const half = Math.ceil(Math.min(this.#batch.length || batchSize, batchSize) / 2)
+    const free = Math.round((1 - this.admission.batchesAhead) * batchSize)
+    for (const command of this.#room.take(Math.max(half, free))) this.#accept(command)
   }
 
   /** Refuses and returns the requests that have been in the waiting room for longer than its limit. */
@@ -318,7 +319,7 @@ export class Backlog {
   #push(command: CommandState): void {
     command.stage = 'ready'
     this.#ready.push(command)
-    if (!command.inHome) this.admission.ready += 1
+    if (!command.inHome) this.admission.adjustReady(1, command.entry.input.length)
   }
 
   #refusal(key: string, bytes: number): HeadraceError | null {
@@ -385,7 +386,7 @@ export class Backlog {
       const isFull = taken.length > 0 && (taken.length === batchCommandsMax || bytes + size > batchBytesMax)
       if (next.entry.position > this.#firstSuspectPosition || (isFull && next.stage === 'ready')) break
       this.#ready.shift()
-      if (!next.inHome) this.admission.ready -= 1
+      if (!next.inHome) this.admission.adjustReady(-1, size)
       if (next.stage !== 'ready') continue
       bytes += size
       next.stage = 'batch'
@@ -476,7 +477,7 @@ export class Backlog {
       if (outcome !== undefined) this.#complete(replies, command, outcome)
       else if (existing !== undefined) this.#handleDuplicate(command, existing)
       else {
-        if (command.stage === 'ready') this.admission.ready -= 1
+        if (command.stage === 'ready') this.admission.adjustReady(-1, entry.input.length)
         this.#enterHome(command, entry.suspect)
         if (command.stage === 'home' || command.persistRequested) this.#replyOrAwaitOutcome(command)
       }
