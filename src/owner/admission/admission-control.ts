@@ -68,9 +68,9 @@ export class AdmissionControl {
     return this.throughput.estimateMs(this.commandsAhead + this.inRoom, this.bytesAhead + this.roomBytes)
   }
 
-  /** The approximate input size of `commandsAhead`. */
+  /** The input size of `commandsAhead`, as far as it is known. The size of the parked commands is not counted separately. */
   get bytesAhead(): number {
-    return this.readyBytes + (this.inHome > this.parked ? this.bytesInHome * (1 - this.parked / this.inHome) : 0)
+    return this.readyBytes + (this.parked === 0 ? this.bytesInHome : 0)
   }
 
   /** How many batches `commandsAhead` would fill. */

@@ -109,6 +109,14 @@ describe('a request that does not fit into the next batch', () => {
     expect([nextBatch(), nextBatch(), backlog.room.size]).toEqual([['e', 'f'], ['g', 'h'], 4])
   })
 
+  it('shares a full batch although another key has large inputs', () => {
+    const { add, addAll, nextBatch, skipFirstBatch } = crowded({ batchBytesMax: 1_024 })
+    addAll('efghijkl', { input: 'x'.repeat(500) })
+    for (const key of 'xyz') add(key, { key })
+    skipFirstBatch()
+    expect(nextBatch()).toEqual([...'efxy'])
+  })
+
   it('is not starved by commands that bypass the room', () => {
     const { add, addAll, nextBatch } = crowded()
     add('waiting')
@@ -122,9 +130,7 @@ describe('a request that does not fit into the next batch', () => {
     vi.advanceTimersByTime(5_001)
     for (const key of 'stuvwxyz') add(key, { key })
     skipFirstBatch()
-    const batch = nextBatch()
-    expect(batch.slice(0, 2)).toEqual(['e', 'f'])
-    expect(batch.slice(2).every((id) => id >= 's')).toBe(true)
+    expect(nextBatch()).toEqual(['e', 'f', 's', 'g'])
   })
 })
 
@@ -186,6 +192,13 @@ describe('a request is refused at its arrival', () => {
     vi.advanceTimersByTime(60_001)
     for (let batch = 0; batch < 3; batch++) backlog.admission.recordBatch(1, 100)
     expect(fill()).toBe(197)
+  })
+
+  it.each<Arrival>([{ priority: 'high' }, { priority: 'low' }, { prompt: false }])('at expectedWaitMsMax, also with %o', (arrival) => {
+    const { add, fill, measure } = crowded({ expectedWaitMsMax: 200 })
+    measure(100, 100, 100)
+    add('waiting')
+    expect(fill(arrival)).toBe(4)
   })
 
   it('earlier if waitingRoomMsMax is lower', () => {

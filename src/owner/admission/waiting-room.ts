@@ -28,7 +28,7 @@ const allowances: Readonly<Record<Priority, { readonly wait: number; readonly me
 const storeWaitMsMax = 1_000
 
 export class WaitingRoom implements Iterable<CommandState> {
-  readonly #limits: Pick<Limits, 'inFlightMax' | 'memoryBytesMax'>
+  readonly #limits: Limits
   readonly #waitMsMax: number
   readonly #admission: AdmissionControl
   readonly #queue = new FairQueue<CommandState>()
@@ -42,20 +42,18 @@ export class WaitingRoom implements Iterable<CommandState> {
 
   constructor(limits: Limits, admission: AdmissionControl) {
     this.#limits = limits
-    this.#waitMsMax = Math.min(limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default, limits.expectedWaitMsMax)
+    this.#waitMsMax = limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default
     this.#admission = admission
     const refusal = (reason: string): HeadraceError =>
       new HeadraceError('queue-slow', `${reason} Send the command again after the pause.`, { retryAfterMs: 1_000 })
-    this.#tooSlow = refusal(`The command would wait too long; waitingRoomMsMax and expectedWaitMsMax allow ${this.#waitMsMax} ms.`)
+    this.#tooSlow = refusal(
+      `The command would wait too long; waitingRoomMsMax is ${this.#waitMsMax} ms, expectedWaitMsMax ${limits.expectedWaitMsMax} ms.`,
+    )
     this.#tooFull = refusal(`The waiting room is full; inFlightMax is ${limits.inFlightMax}, memoryBytesMax ${limits.memoryBytesMax}.`)
   }
 
   get size(): number {
     return this.#all.size
-  }
-
-  get meanBytes(): number {
-    return this.#admission.roomBytes / (this.size || 1)
   }
 
   /** How long the oldest request has waited, in milliseconds. */
@@ -72,18 +70,22 @@ export class WaitingRoom implements Iterable<CommandState> {
     return this.#admission.roomBytes + bytes <= this.#limits.memoryBytesMax
   }
 
-  /** Returns the error with which a new request is refused, or null if it may wait. */
-  refusal(flow: Flow, bytes: number, priority: Priority = 'normal'): HeadraceError | null {
-    const { wait, memory } = allowances[priority]
-    const { inFlightMax, memoryBytesMax } = this.#limits
-    const { throughput, commandsAhead, bytesAhead } = this.#admission
+  /**
+   * Returns the error with which a new request is refused, or null if it may wait. Only `expectedWaitMsMax` applies
+   * without a priority, which is the case for a command that joins the room only because its key is there.
+   */
+  refusal(flow: Flow, bytes: number, priority: Priority | null): HeadraceError | null {
+    const { inFlightMax, memoryBytesMax, expectedWaitMsMax } = this.#limits
+    const { throughput, commandsAhead, bytesAhead, roomBytes } = this.#admission
     const ahead = this.#queue.countAhead(flow)
-    const { meanBytes } = this
-    if (throughput.isKnown && throughput.estimateMs(commandsAhead + ahead, bytesAhead + ahead * meanBytes) > wait * this.#waitMsMax)
-      return this.#tooSlow
-    if (this.size === 0) return null
+    const meanBytes = roomBytes / (this.size || 1)
+    const waitMs = throughput.isKnown ? throughput.estimateMs(commandsAhead + ahead, bytesAhead + ahead * meanBytes) : 0
+    if (waitMs > expectedWaitMsMax) return this.#tooSlow
+    if (priority === null) return null
+    const { wait, memory } = allowances[priority]
+    if (waitMs > wait * this.#waitMsMax) return this.#tooSlow
     const shareOfOne = Math.max(1 / inFlightMax, meanBytes / memoryBytesMax)
-    return ahead * shareOfOne >= memory || !this.hasCapacity(bytes) ? this.#tooFull : null
+    return this.size > 0 && (ahead * shareOfOne >= memory || !this.hasCapacity(bytes)) ? this.#tooFull : null
   }
 
   add(command: CommandState): void {
@@ -113,24 +115,28 @@ export class WaitingRoom implements Iterable<CommandState> {
     this.#admission.inRoom -= 1
   }
 
-  /** Removes and returns the next `count` requests. More are returned if further requests must be stored now. */
-  take(count: number): CommandState[] {
-    const taken = this.overdue(Math.floor(count / 2)).map((command) => this.#remove(command))
-    while (taken.length < count && this.size > 0) taken.push(this.#remove(this.#queue.nextTurn() as CommandState))
+  /** Removes and returns the requests that fill this fraction of a batch. More are returned if further requests must be stored now. */
+  take(fraction: number): CommandState[] {
+    const { batchCommandsMax, batchBytesMax } = this.#limits
+    const count = Math.max(1, Math.round(fraction * batchCommandsMax))
+    const overdueBy = performance.now() - this.#waitMsMax
+    const taken: CommandState[] = []
+    for (let bytes = 0; this.size > 0 && taken.length < count && bytes < fraction * batchBytesMax; ) {
+      const oldest = this.#all.first as CommandState
+      const isOldestNext = taken.length % 2 === 1 && oldest.takenAt < overdueBy
+      const next = isOldestNext ? oldest : (this.#queue.nextTurn() as CommandState)
+      bytes += next.entry.input.length
+      taken.push(this.#remove(next))
+    }
     const arrivedBy = performance.now() - storeWaitMsMax
     for (const command of this.#toStore)
       if (command.takenAt <= arrivedBy) for (const each of this.takeKey(command.entry.key, command)) taken.push(each)
     return taken
   }
 
-  overdue(countMax = Number.POSITIVE_INFINITY): CommandState[] {
-    const found: CommandState[] = []
-    const arrivedBy = performance.now() - this.#waitMsMax
-    for (const command of this.#all) {
-      if (found.length === countMax || command.takenAt >= arrivedBy) break
-      found.push(command)
-    }
-    return found
+  overdue(): CommandState[] {
+    const overdueBy = performance.now() - this.#waitMsMax
+    return [...this.#all].filter(({ takenAt }) => takenAt < overdueBy)
   }
 
   /** Removes and returns the requests for a key in order of arrival: all of them, or those up to and including `last`. */

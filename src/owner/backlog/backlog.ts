@@ -197,8 +197,10 @@ export class Backlog {
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
     const entry = entryOf(checked, message, 0)
     const mustWait = prompt && (this.#room.size > 0 || this.admission.batchesAhead >= 1)
-    const roomRefusal = mustWait && !again ? this.#room.refusal(entry, input.length, checked.command.options.priority) : null
-    if (roomRefusal !== null) throw roomRefusal
+    if (!again && !patient && (mustWait || this.#room.hasKey(entry.key))) {
+      const roomRefusal = this.#room.refusal(entry, input.length, mustWait ? (checked.command.options.priority ?? 'normal') : null)
+      if (roomRefusal !== null) throw roomRefusal
+    }
     const command = new CommandState(entry, checked.command, checked, caller, 'gate', this.#callerRequests)
     if (again) this.callers.resent.add(command)
     if (mustQueue) this.#bulkQueue.push(command)
@@ -282,10 +284,7 @@ export class Backlog {
    */
   acceptFromRoom(): void {
     if (this.#room.size === 0) return
-    const batchSize = Math.min(this.#limits.batchCommandsMax, this.#limits.batchBytesMax / this.#room.meanBytes)
-    const half = Math.ceil(Math.min(this.#batch.length || batchSize, batchSize) / 2)
-    const free = Math.round((1 - this.admission.batchesAhead) * batchSize)
-    for (const command of this.#room.take(Math.max(half, free))) this.#accept(command)
+    for (const command of this.#room.take(Math.max(0.5, 1 - this.admission.batchesAhead))) this.#accept(command)
   }
 
   /** Refuses and returns the requests that have been in the waiting room for longer than its limit. */
