@@ -80,8 +80,8 @@ describe('the expected wait', () => {
     load.recordBatch(10, 100)
     Object.assign(load, { inHome: 1_000, bytesInHome: 1_000_000 })
     expect(load.expectedWaitMs).toBe(10_000)
-    load.parked = 950
-    expect(load.batchesAhead).toBe(0.5)
+    load.adjustParked(1, 900_000)
+    expect(load.batchesAhead).toBe(10)
   })
 
   it('ignores a stall in the first batch after a long pause', () => {

@@ -27,6 +27,8 @@ export class AdmissionControl {
   inHome: number
   bytesInHome: number
   parked: number
+  /** Estimated for the commands that an earlier owner has parked. */
+  #parkedBytes: number
   /** The approximate number of commands in the command queue that have not yet been delivered to the owner. */
   inQueue = 0
   /** The number of outcomes that are stored in home. */
@@ -53,6 +55,7 @@ export class AdmissionControl {
     this.inHome = counts.waiting
     this.bytesInHome = counts.waitingBytes
     this.parked = counts.parked
+    this.#parkedBytes = (counts.waitingBytes * counts.parked) / (counts.waiting || 1)
     this.outcomes = counts.outcomes
     this.events = counts.events
     this.deadEvents = counts.deadEvents ?? 0
@@ -68,9 +71,9 @@ export class AdmissionControl {
     return this.throughput.estimateMs(this.commandsAhead + this.inRoom, this.bytesAhead + this.roomBytes)
   }
 
-  /** The input size of `commandsAhead`, as far as it is known. The size of the parked commands is not counted separately. */
+  /** The approximate input size of `commandsAhead`. */
   get bytesAhead(): number {
-    return this.readyBytes + (this.parked === 0 ? this.bytesInHome : 0)
+    return this.readyBytes + (this.inHome > this.parked ? Math.max(0, this.bytesInHome - this.#parkedBytes) : 0)
   }
 
   /** How many batches `commandsAhead` would fill. */
@@ -171,6 +174,11 @@ export class AdmissionControl {
   deadLettersRemoved(count: number): void {
     this.deadLetters -= count
     if (this.deadLetters < this.deadLettersMax) this.#failingCommands.clear()
+  }
+
+  adjustParked(commands: 1 | -1, bytes: number): void {
+    this.parked += commands
+    this.#parkedBytes = this.parked === 0 ? 0 : Math.max(0, this.#parkedBytes + commands * bytes)
   }
 
   adjustReady(commands: 1 | -1, bytes: number): void {

@@ -117,6 +117,14 @@ describe('a request that does not fit into the next batch', () => {
     expect(nextBatch()).toEqual([...'efxy'])
   })
 
+  it('is accepted no faster than batches of large inputs are applied', () => {
+    const { backlog, add, nextBatch, skipFirstBatch } = crowded({ batchBytesMax: 1_024 })
+    for (let id = 0; id < 80; id++) add(String(id), { input: 'x'.repeat(id % 2 === 0 ? 500 : 560) })
+    skipFirstBatch()
+    for (let batch = 0; batch < 40; batch++) nextBatch()
+    expect(backlog.admission.ready).toBeLessThanOrEqual(3)
+  })
+
   it('is not starved by commands that bypass the room', () => {
     const { add, addAll, nextBatch } = crowded()
     add('waiting')
@@ -199,6 +207,14 @@ describe('a request is refused at its arrival', () => {
     measure(100, 100, 100)
     add('waiting')
     expect(fill(arrival)).toBe(4)
+  })
+
+  it('unless it is a line of a bulk request, which waits outside the room', () => {
+    const { backlog, add, addAll, measure } = crowded({ expectedWaitMsMax: 200 })
+    measure(100, 100, 100)
+    add('waiting')
+    addAll('efghijklmnop', { prompt: false, patient: true })
+    expect(backlog.room.size).toBe(5)
   })
 
   it('earlier if waitingRoomMsMax is lower', () => {

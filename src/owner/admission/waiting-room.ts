@@ -36,6 +36,9 @@ export class WaitingRoom implements Iterable<CommandState> {
   readonly #all = new FifoSet<CommandState>()
   readonly #byKey = new Map<string, FifoSet<CommandState>>()
   readonly #toStore = new Set<CommandState>()
+  #isTurnOfOldest = false
+  /** The bytes by which the last `take` has exceeded its share. The next share is smaller by as much. */
+  #excessBytes = 0
   /** A crowd shares these errors, because creating an error costs more than admitting a request. */
   readonly #tooSlow: HeadraceError
   readonly #tooFull: HeadraceError
@@ -119,15 +122,17 @@ export class WaitingRoom implements Iterable<CommandState> {
   take(fraction: number): CommandState[] {
     const { batchCommandsMax, batchBytesMax } = this.#limits
     const count = Math.max(1, Math.round(fraction * batchCommandsMax))
-    const overdueBy = performance.now() - this.#waitMsMax
+    const overdueBy = this.#overdueBy
     const taken: CommandState[] = []
-    for (let bytes = 0; this.size > 0 && taken.length < count && bytes < fraction * batchBytesMax; ) {
+    let bytesLeft = fraction * batchBytesMax - this.#excessBytes
+    while (this.size > 0 && taken.length < count && bytesLeft > 0) {
       const oldest = this.#all.first as CommandState
-      const isOldestNext = taken.length % 2 === 1 && oldest.takenAt < overdueBy
-      const next = isOldestNext ? oldest : (this.#queue.nextTurn() as CommandState)
-      bytes += next.entry.input.length
+      const next = this.#isTurnOfOldest && oldest.takenAt < overdueBy ? oldest : (this.#queue.nextTurn() as CommandState)
+      this.#isTurnOfOldest = !this.#isTurnOfOldest
+      bytesLeft -= next.entry.input.length
       taken.push(this.#remove(next))
     }
+    this.#excessBytes = Math.min(batchBytesMax, Math.max(0, -bytesLeft))
     const arrivedBy = performance.now() - storeWaitMsMax
     for (const command of this.#toStore)
       if (command.takenAt <= arrivedBy) for (const each of this.takeKey(command.entry.key, command)) taken.push(each)
@@ -135,7 +140,7 @@ export class WaitingRoom implements Iterable<CommandState> {
   }
 
   overdue(): CommandState[] {
-    const overdueBy = performance.now() - this.#waitMsMax
+    const overdueBy = this.#overdueBy
     return [...this.#all].filter(({ takenAt }) => takenAt < overdueBy)
   }
 
@@ -145,6 +150,10 @@ export class WaitingRoom implements Iterable<CommandState> {
     const sameKey = this.#byKey.get(key)
     for (let next = sameKey?.first; next !== undefined; next = next === last ? undefined : sameKey?.first) taken.push(this.#remove(next))
     return taken
+  }
+
+  get #overdueBy(): number {
+    return performance.now() - Math.min(this.#waitMsMax, this.#limits.expectedWaitMsMax)
   }
 
   #remove(command: CommandState): CommandState {

@@ -19,6 +19,7 @@ import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, Entry, HomeCounts, KnownId, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
+import type { Priority } from '../../queue/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { AdmissionControl } from '../admission/admission-control.ts'
@@ -189,18 +190,14 @@ export class Backlog {
    */
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     if (this.callers.closed !== null) throw this.callers.closed
-    const { again, patient, prompt, input } = message
-    // A resent command skips the capacity and blocked-key checks, because it may already have been applied. It also skips the
-    // queue in which the commands of bulk requests wait for capacity, because it is older than all of them.
-    const refusal = again ? null : this.#refusal(checked.key, input.length)
-    const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
-    if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
+    const { again, patient, prompt } = message
     const entry = entryOf(checked, message, 0)
     const mustWait = prompt && (this.#room.size > 0 || this.admission.batchesAhead >= 1)
-    if (!again && !patient && (mustWait || this.#room.hasKey(entry.key))) {
-      const roomRefusal = this.#room.refusal(entry, input.length, mustWait ? (checked.command.options.priority ?? 'normal') : null)
-      if (roomRefusal !== null) throw roomRefusal
-    }
+    // A resent command skips the capacity and blocked-key checks, because it may already have been applied. It also skips the
+    // queue in which the commands of bulk requests wait for capacity, because it is older than all of them.
+    const refusal = again ? null : this.#refusal(entry, mustWait ? (checked.command.options.priority ?? 'normal') : null)
+    const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
+    if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
     const command = new CommandState(entry, checked.command, checked, caller, 'gate', this.#callerRequests)
     if (again) this.callers.resent.add(command)
     if (mustQueue) this.#bulkQueue.push(command)
@@ -321,13 +318,16 @@ export class Backlog {
     if (!command.inHome) this.admission.adjustReady(1, command.entry.input.length)
   }
 
-  #refusal(key: string, bytes: number): HeadraceError | null {
-    return this.#blockedKeys.refusal(key) ?? this.admission.refusal(bytes)
+  /** `priority` is given for a request that must wait in the waiting room. */
+  #refusal(entry: Entry, priority: Priority | null = null): HeadraceError | null {
+    const { key, input } = entry
+    const refusal = this.#blockedKeys.refusal(key) ?? this.admission.refusal(input.length)
+    return refusal ?? (priority !== null || this.#room.hasKey(key) ? this.#room.refusal(entry, input.length, priority) : null)
   }
 
   /** Admits the queued commands of bulk requests for as long as there is capacity. */
   drainBulkQueue(): void {
-    const refusalOf = ({ entry }: Command): HeadraceError | null => this.#refusal(entry.key, entry.input.length)
+    const refusalOf = ({ entry }: Command): HeadraceError | null => this.#refusal(entry)
     this.#bulkQueue.drain(refusalOf, (command, refusal) => {
       if (refusal === null) this.#admit(command)
       else this.#refuseBulkLine(command, refusal)
@@ -568,7 +568,7 @@ export class Backlog {
     command.inHome = true
     if (!parked) return
     command.parked = true
-    this.admission.parked += 1
+    this.admission.adjustParked(1, command.entry.input.length)
     this.#blockedKeys.incrementParked(command.entry.key)
   }
 
@@ -576,14 +576,14 @@ export class Backlog {
     if (!inHome) return
     this.admission.adjustInHome(-1, entry.input.length)
     if (!parked) return
-    this.admission.parked -= 1
+    this.admission.adjustParked(-1, entry.input.length)
     this.#blockedKeys.decrementParked(entry.key)
   }
 
   /** Records that a redriven dead letter has been parked again, ahead of the later commands of its key. */
   deadLetterRedriven(key: string, bytes: number): void {
     this.admission.adjustInHome(1, bytes)
-    this.admission.parked += 1
+    this.admission.adjustParked(1, bytes)
     this.#blockedKeys.incrementParked(key)
   }
 
