@@ -47,7 +47,6 @@ function newNode(database: Database): Comparison {
   const node = onNewNode(database)
   return comparison({
     ...schedule,
-    rounds: 1,
     unit: 's',
     contenders: { 'new-5000': node(atOnce(5_000)), 'new-15000': node(atOnce(15_000)) },
     figures: [
@@ -61,6 +60,7 @@ function resend(database: Database): Comparison {
   const node = onWarmServer(database)
   return comparison({
     ...schedule,
+    rounds: 5,
     unit: 'orders/s',
     contenders: {
       'resend-1000': node(resendingRate(1_000)),

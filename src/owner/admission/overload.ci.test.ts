@@ -60,9 +60,9 @@ describe('a crowd', () => {
     const n = await running()
     await resultsOf(send(n, 3 * capacity))
     const [crowd, small] = [send(n, 600), send(n, 2, 'small')]
-    expect(await resultsOf(crowd.slice(501))).toEqual({ 'queue-slow': 99 })
+    expect(await resultsOf(crowd.slice(526))).toEqual({ 'queue-slow': 74 })
     expect(n.effects()).toHaveLength(3 * capacity)
-    expect(await resultsOf([...crowd.slice(0, 501), ...small])).toEqual({ committed: 503 })
+    expect(await resultsOf([...crowd.slice(0, 526), ...small])).toEqual({ committed: 528 })
   })
 
   it('delays a caller with another key by at most two batches', async () => {

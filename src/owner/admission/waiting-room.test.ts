@@ -19,6 +19,7 @@ type Arrival = Partial<CommandMessage> & { readonly key?: string; readonly prior
 function crowded(options: Partial<Limits> = {}) {
   const limits = resolveOptions({ batchCommandsMax: 4, ...options }, {})
   const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
+  backlog.admission.decided = 1_000_000
   const replies: string[] = []
   const add = (id: string, { key = 'hot', priority, ...changes }: Arrival = {}): Required<Taken> => {
     const entry = entryFor(0, { callerId: id, key })
@@ -267,6 +268,16 @@ describe('a request is refused at its arrival', () => {
     backlog.admission.recordBatch(300, 2_000)
     for (let batch = 0; batch < 20; batch++) backlog.admission.recordBatch(1, 3)
     expect(fill()).toBe(Number.POSITIVE_INFINITY)
+  })
+
+  it.each([
+    [0, Number.POSITIVE_INFINITY],
+    [1_000_000, 9_087],
+  ])('later by a process that is still warming up: %i earlier commands', (decided, expected) => {
+    const { backlog, fill, measure } = crowded()
+    backlog.admission.decided = decided
+    measure(2.2, 2.2, 2.2)
+    expect(fill()).toBe(expected)
   })
 
   it('only beyond 15,000 waiting callers with the default limits', () => {

@@ -26,6 +26,11 @@ const allowances: Readonly<Record<Priority, { readonly wait: number; readonly me
 }
 /** A caller that only needs its command stored waits for its turn for at most this long, in milliseconds. */
 const storeWaitMsMax = 1_000
+/**
+ * A new process needs up to this much more time for each of its first commands, and at most three times the time, while
+ * its code is being compiled. It will soon be faster, so this time does not count toward the expected wait.
+ */
+const warmUp = { commands: 20_000, extraMs: 0.5 }
 
 export class WaitingRoom implements Iterable<CommandState> {
   readonly #limits: Limits
@@ -79,10 +84,11 @@ export class WaitingRoom implements Iterable<CommandState> {
    */
   refusal(flow: Flow, bytes: number, priority: Priority | null): HeadraceError | null {
     const { inFlightMax, memoryBytesMax, expectedWaitMsMax } = this.#limits
-    const { throughput, commandsAhead, bytesAhead, roomBytes } = this.#admission
+    const { throughput, commandsAhead, bytesAhead, roomBytes, decided } = this.#admission
     const ahead = this.#queue.countAhead(flow)
     const meanBytes = roomBytes / (this.size || 1)
-    const waitMs = throughput.isKnown ? throughput.estimateMs(commandsAhead + ahead, bytesAhead + ahead * meanBytes) : 0
+    const measuredMs = throughput.isKnown ? throughput.estimateMs(commandsAhead + ahead, bytesAhead + ahead * meanBytes) : 0
+    const waitMs = decided < warmUp.commands ? Math.max(measuredMs / 3, measuredMs - ahead * warmUp.extraMs) : measuredMs
     if (waitMs > expectedWaitMsMax) return this.#tooSlow
     if (priority === null) return null
     const { wait, memory } = allowances[priority]
