@@ -38,7 +38,7 @@ export const limitTable = Object.freeze({
     60_000,
     1,
     86_400_000,
-    'Maximum expected wait of any new command, including one that only needs to be stored. A command that would wait longer gets 503 queue-slow.',
+    'Maximum expected wait of a new command, including one that only needs to be stored. A command that would wait longer gets 503 queue-slow. For a bulk request, the waiting room is not counted.',
   ),
   memoryCommandsMax: number(8192, 16, 1_000_000, 'Maximum number of accepted commands that wait in memory. The rest wait in home.'),
   memoryBytesMax: number(

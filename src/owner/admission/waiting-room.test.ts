@@ -210,12 +210,13 @@ describe('a request is refused at its arrival', () => {
     expect(fill(arrival)).toBe(4)
   })
 
-  it('unless it is a line of a bulk request, which waits outside the room', () => {
+  it('unless it is a line of a bulk request, which must not hold up the lines of other keys', () => {
     const { backlog, add, addAll, measure } = crowded({ expectedWaitMsMax: 200 })
     measure(100, 100, 100)
     add('waiting')
     addAll('efghijklmnop', { prompt: false, patient: true })
-    expect(backlog.room.size).toBe(5)
+    add('cold', { key: 'cold', prompt: false, patient: true })
+    expect([backlog.room.size, backlog.position]).toEqual([13, 5])
   })
 
   it('earlier if waitingRoomMsMax is lower', () => {

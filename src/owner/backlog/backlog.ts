@@ -19,7 +19,6 @@ import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, Entry, HomeCounts, KnownId, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
-import type { Priority } from '../../queue/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { AdmissionControl } from '../admission/admission-control.ts'
@@ -195,9 +194,14 @@ export class Backlog {
     const mustWait = prompt && (this.#room.size > 0 || this.admission.batchesAhead >= 1)
     // A resent command skips the capacity and blocked-key checks, because it may already have been applied. It also skips the
     // queue in which the commands of bulk requests wait for capacity, because it is older than all of them.
-    const refusal = again ? null : this.#refusal(entry, mustWait ? (checked.command.options.priority ?? 'normal') : null)
+    const refusal = again ? null : this.#refusal(entry)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
+    // The edges limit the lines of bulk requests. A line that waited for room would hold up the lines of all other keys.
+    if (!again && !patient && (mustWait || this.#room.hasKey(entry.key))) {
+      const roomRefusal = this.#room.refusal(entry, entry.input.length, mustWait ? (checked.command.options.priority ?? 'normal') : null)
+      if (roomRefusal !== null) throw roomRefusal
+    }
     const command = new CommandState(entry, checked.command, checked, caller, 'gate', this.#callerRequests)
     if (again) this.callers.resent.add(command)
     if (mustQueue) this.#bulkQueue.push(command)
@@ -318,11 +322,8 @@ export class Backlog {
     if (!command.inHome) this.admission.adjustReady(1, command.entry.input.length)
   }
 
-  /** `priority` is given for a request that must wait in the waiting room. */
-  #refusal(entry: Entry, priority: Priority | null = null): HeadraceError | null {
-    const { key, input } = entry
-    const refusal = this.#blockedKeys.refusal(key) ?? this.admission.refusal(input.length)
-    return refusal ?? (priority !== null || this.#room.hasKey(key) ? this.#room.refusal(entry, input.length, priority) : null)
+  #refusal({ key, input }: Entry): HeadraceError | null {
+    return this.#blockedKeys.refusal(key) ?? this.admission.refusal(input.length)
   }
 
   /** Admits the queued commands of bulk requests for as long as there is capacity. */
