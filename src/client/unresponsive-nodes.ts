@@ -23,9 +23,9 @@ const silentMsMax = 1_000
 export const waitingMsMax = 10_000
 /** A health check counts as failed while its response is later than this. A full listen backlog delays it by a second. */
 const checkMsMax = 1_500
-/** The same limit while another node is serving requests, and is therefore the better choice. */
-const checkMsMaxBesideOthers = 500
 const checkIntervalMs = 2_500
+/** Replaces both times while another node is serving requests, and is therefore the better choice. */
+const checkMsMaxBesideOthers = 500
 /** Nodes that became unresponsive for the same reason are expected to recover within this many milliseconds of each other. */
 const recoverySpreadMs = 100
 const pollMs = 50
@@ -165,8 +165,9 @@ export class UnresponsiveNodeDetector {
     const isFirst = waits.checkedAtMs === null
     waits.checkedAtMs ??= silentMs
     const ageMs = silentMs - waits.checkedAtMs
-    if (waits.check !== null && ageMs >= (waits.otherServedAtMs === null ? checkMsMax : checkMsMaxBesideOthers)) waits.hasPassed = false
-    if (waits.check !== null || (!isFirst && ageMs < checkIntervalMs)) return
+    const besideOthersMs = waits.otherServedAtMs === null ? null : checkMsMaxBesideOthers
+    if (waits.check !== null && ageMs >= (besideOthersMs ?? checkMsMax)) waits.hasPassed = false
+    if (waits.check !== null || (!isFirst && ageMs < (besideOthersMs ?? checkIntervalMs))) return
     waits.checkedAtMs = silentMs
     waits.check = new Deadline(waitingMsMax, undefined)
     const record = (hasPassed: boolean): void => void Object.assign(waits, { check: null, hasPassed })

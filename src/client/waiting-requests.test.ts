@@ -131,3 +131,10 @@ test('a lost command is sent again in time for a short timeout', async () => {
   const seen = await run({ nodes: 'a', timeoutMs: 4_000, command: (_, n) => (n === 0 ? never : [1, 200]) })
   expect(seen).toMatchObject({ ends: ['committed'], commands: 2 })
 })
+
+test('a node that has passed its check is checked again soon while another node serves commands', async () => {
+  const lookup = (_: string, atMs: number): Response => (atMs < 800 ? [1, 202] : [1, 503, 'not-ready'])
+  const seen = await run({ calls: 20, command: (node, n) => (node === 'a' ? never : [n < 20 ? n * 45 : 1, 200]), lookup })
+  expect(seen.ends).toEqual(['committed'])
+  expect(seen.lastMs).toBeLessThan(1_300)
+})
