@@ -290,8 +290,13 @@ export class RetryLoop {
   #healthCheck<Result>(node: Node, { lookup }: Request<Result>): HealthCheck | undefined {
     if (lookup === undefined) return undefined
     let misses = 0
-    return async (deadline) => {
-      const reply = await sendRequest(this.#options.fetch, node.url, { method: 'GET', body: null, ...lookup() }, deadline)
+    const get = (target: ReturnType<typeof lookup>, deadline: Deadline): Promise<Reply> =>
+      sendRequest(this.#options.fetch, node.url, { method: 'GET', body: null, ...target }, deadline)
+    return async (deadline, isStrict) => {
+      // A former owner that is cut off from home still reports its commands as pending.
+      if (isStrict && (await get({ path: '/readyz', headers: {} }, new Deadline(waitingMsMax, deadline.signal))).status === 503)
+        return false
+      const reply = await get(lookup(), deadline)
       // The first check may overtake its command. A command that is still missing at the next check was lost.
       if (problemOf(reply)?.code === 'outcome-missing') return ++misses === 1
       return (reply.status > 0 && reply.status < 500) || retryAfterRefusal(reply) !== null

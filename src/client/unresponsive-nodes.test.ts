@@ -26,7 +26,7 @@ function setUpClient(serve: (each: Attempt) => void = () => {}, urls = ['http://
         const text = JSON.stringify(code === undefined ? { id: headers['idempotency-key'], status: 'committed' } : { code })
         resolve({ status, headers: { get: () => null }, body: null, text: async () => text })
       }
-      if (url.includes('/outcomes/')) return respond(503, 'not-ready')
+      if (url.includes('/outcomes/') || url.endsWith('/readyz')) return respond(503, 'not-ready')
       attempts.push({ node: new URL(url).host, isQuery: method === 'GET', signal, respond })
       serve(attempts.at(-1) as Attempt)
     })

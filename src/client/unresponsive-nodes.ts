@@ -83,8 +83,8 @@ class NodeWaits {
   hasPassed: boolean | null = null
 }
 
-/** Resolves to true if the node is healthy. */
-export type HealthCheck = (deadline: Deadline) => Promise<boolean>
+/** Resolves to true if the node is healthy. A strict check also requires that the node is ready. */
+export type HealthCheck = (deadline: Deadline, isStrict: boolean) => Promise<boolean>
 
 /**
  * Detects unresponsive nodes for one kind of request. Commands and queries need separate detectors, because a node that
@@ -171,7 +171,7 @@ export class UnresponsiveNodeDetector {
     waits.checkedAtMs = silentMs
     waits.check = new Deadline(waitingMsMax, undefined)
     const record = (hasPassed: boolean): void => void Object.assign(waits, { check: null, hasPassed })
-    oldest.check(waits.check).then(record, () => record(false))
+    oldest.check(waits.check, besideOthersMs !== null).then(record, () => record(false))
   }
 
   #hedgeRequests(waits: NodeWaits, silentMs: number): void {

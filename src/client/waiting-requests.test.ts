@@ -18,7 +18,7 @@ interface Scene {
   readonly timeoutMs?: number
   /** `n` counts the commands that have reached any node. */
   readonly command: (node: string, n: number) => Response
-  readonly lookup?: (node: string, atMs: number) => Response
+  readonly lookup?: (node: string, atMs: number, path: string) => Response
 }
 
 const never: Response = [3_600_000, 200]
@@ -37,7 +37,7 @@ async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, looku
       if (isCommand) response = command(host, seen.commands++)
       else {
         seen.checks += 1
-        response = lookup(host, performance.now() - startedAt)
+        response = lookup(host, performance.now() - startedAt, pathname)
       }
       const [ms, status, code] = response
       const isPending = isCommand && status === 200 && ms > Number(headers['prefer']?.slice('wait='.length)) * 1_000
@@ -133,7 +133,7 @@ test('a lost command is sent again in time for a short timeout', async () => {
 })
 
 test('a node that has passed its check is checked again soon while another node serves commands', async () => {
-  const lookup = (_: string, atMs: number): Response => (atMs < 800 ? [1, 202] : [1, 503, 'not-ready'])
+  const lookup = (_: string, atMs: number, path: string): Response => (atMs > 800 && path === '/readyz' ? [1, 503, 'not-ready'] : [1, 202])
   const seen = await run({ calls: 20, command: (node, n) => (node === 'a' ? never : [n < 20 ? n * 45 : 1, 200]), lookup })
   expect(seen.ends).toEqual(['committed'])
   expect(seen.lastMs).toBeLessThan(1_300)

@@ -36,7 +36,8 @@ async function startRun(options: NotesOptions = {}) {
   return { n, state }
 }
 
-const drained = (n: Pick<Notes, 'app'>) => expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(0)
+const drained = (n: { readonly app: Pick<Notes['app'], 'status'> }) =>
+  expect.poll(async () => (await n.app.status()).counts.waiting, { interval: 5 }).toBe(0)
 
 /** Enqueues the note commands while the owner is blocked, so that they are persisted in home before they run. */
 async function store(n: Notes, entries: readonly (readonly [key: string, value: number])[]): Promise<void> {
