@@ -10,11 +10,12 @@
  */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { chownSync, existsSync, mkdtempSync, realpathSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from '../std/net/free-port.ts'
+import { descendants, sendSignal, suspend } from './signals.ts'
 import { cancelKillAtExit, removeAtExit, killAtExit } from './reaper.ts'
 
 const startTimeoutMs = 30_000
@@ -188,8 +189,8 @@ class ServerProcess implements Server {
 
   pause(): void {
     // Suspend the parent process first, so that it cannot fork a new child while its children are being suspended.
-    sendSignal(this.pid, 'SIGSTOP')
-    for (const pid of descendants(this.pid)) sendSignal(pid, 'SIGSTOP')
+    suspend([this.pid])
+    suspend(descendants(this.pid))
   }
 
   resume(): void {
@@ -232,56 +233,6 @@ function lookupOsUser(user: string | undefined): OsUser {
 
 function changeOwner(path: string, osUser: OsUser): void {
   if (osUser.uid !== undefined && osUser.gid !== undefined) chownSync(path, osUser.uid, osUser.gid)
-}
-
-function sendSignal(pid: number, signal: NodeJS.Signals): void {
-  try {
-    process.kill(pid, signal)
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
-  }
-}
-
-/**
- * Returns the ids of all descendants of a process. Signalling a process group is not enough, because servers such as
- * PostgreSQL put their children into separate process groups.
- */
-function descendants(root: number): number[] {
-  const children = new Map<number, number[]>()
-  for (const [pid, parent] of listProcesses()) {
-    const siblings = children.get(parent)
-    if (siblings === undefined) children.set(parent, [pid])
-    else siblings.push(pid)
-  }
-  const found: number[] = []
-  const pending = [root]
-  for (let pid = pending.pop(); pid !== undefined; pid = pending.pop()) {
-    const childPids = children.get(pid) ?? []
-    found.push(...childPids)
-    pending.push(...childPids)
-  }
-  return found
-}
-
-function* listProcesses(): Generator<readonly [pid: number, parent: number]> {
-  if (!existsSync('/proc/self/stat')) {
-    for (const line of execFileSync('ps', ['-A', '-o', 'pid=,ppid='], { encoding: 'utf8' }).split('\n')) {
-      const [pid, parent] = line.trim().split(/\s+/)
-      if (pid !== undefined && parent !== undefined) yield [Number(pid), Number(parent)]
-    }
-    return
-  }
-  for (const name of readdirSync('/proc')) {
-    if (!/^\d+$/.test(name)) continue
-    try {
-      const stat = readFileSync(`/proc/${name}/stat`, 'latin1')
-      // The command name in /proc/PID/stat may contain spaces and parentheses, so parse the fields after the last closing parenthesis.
-      const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-      yield [Number(name), Number(fields[1])]
-    } catch {
-      // The process exited while the process list was being read.
-    }
-  }
 }
 
 async function withTimeout<T>(work: Promise<T>, timeoutMs: number, message: () => string): Promise<T> {

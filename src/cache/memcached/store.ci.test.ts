@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterTest } from '../../../test/support/apps.ts'
 import { cached, createCache } from '../index.ts'
 import { emptyRead } from '../contract.ts'
 import { floorKeepMs } from '../test-support/conformance-client.ts'
@@ -72,6 +73,7 @@ describe.skipIf(missing !== null)(`the cache on Memcached${missing === null ? ''
   it('fails within its timeout while the server is paused or down, and recovers automatically', async () => {
     const one = store({ timeoutMs: 200 })
     await expect.poll(() => one.read('a')).toBe(emptyRead)
+    afterTest(() => server.resume())
     server.pause()
     await expect(one.read('a')).rejects.toMatchObject({ code: 'engine-timeout', message: expect.stringContaining('within 200 ms') })
     server.resume()
