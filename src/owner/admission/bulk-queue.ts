@@ -10,11 +10,17 @@ const commandsMax = 1_000_000
 
 export const bulkQueueFullError = new HeadraceError('queue-slow', undefined, { retryAfterMs: 1_000 })
 
+export const behindBulkError = new HeadraceError(
+  'queue-slow',
+  'Earlier lines of a bulk request are waiting for the same key. Send the command again after the pause.',
+  { retryAfterMs: 1_000 },
+)
+
 /** Returns true if a refusal applies only to this command, and not to the commands queued behind it. */
 export const isCommandSpecific = ({ code }: HeadraceError): boolean => code === 'key-blocked'
 
 interface QueuedLine {
-  readonly entry: { readonly id: string }
+  readonly entry: { readonly id: string; readonly key: string }
   /** The time at which this line (command) of a bulk request arrived, on the monotonic clock. */
   readonly takenAt: number
 }
@@ -23,6 +29,7 @@ export class BulkQueue<Line extends QueuedLine> {
   #commands = new Deque<Line>()
   /** The number of queued commands for each id. With this index, a lookup by id does not block the owner by scanning the whole queue. */
   readonly #countById = new Map<string, number>()
+  readonly #countByKey = new Map<string, number>()
   readonly #waitMsMax: number
 
   constructor(waitMsMax: number) {
@@ -41,10 +48,13 @@ export class BulkQueue<Line extends QueuedLine> {
     return this.#countById.has(id)
   }
 
+  hasKey(key: string): boolean {
+    return this.#countByKey.size > 0 && this.#countByKey.has(key)
+  }
+
   push(command: Line): void {
-    const { id } = command.entry
     this.#commands.push(command)
-    this.#countById.set(id, (this.#countById.get(id) ?? 0) + 1)
+    this.#count(command, 1)
   }
 
   /**
@@ -57,10 +67,7 @@ export class BulkQueue<Line extends QueuedLine> {
       const hasTimedOut = performance.now() - next.takenAt > this.#waitMsMax
       if (refusal !== null && !isCommandSpecific(refusal) && !hasTimedOut) return
       this.#commands.shift()
-      const { id } = next.entry
-      const others = (this.#countById.get(id) ?? 1) - 1
-      if (others === 0) this.#countById.delete(id)
-      else this.#countById.set(id, others)
+      this.#count(next, -1)
       onDequeue(next, refusal)
     }
   }
@@ -70,6 +77,18 @@ export class BulkQueue<Line extends QueuedLine> {
     const commands = [...this.#commands]
     this.#commands = new Deque()
     this.#countById.clear()
+    this.#countByKey.clear()
     return commands
   }
+
+  #count({ entry }: Line, change: 1 | -1): void {
+    adjustCount(this.#countById, entry.id, change)
+    adjustCount(this.#countByKey, entry.key, change)
+  }
+}
+
+function adjustCount(counts: Map<string, number>, name: string, change: 1 | -1): void {
+  const count = (counts.get(name) ?? 0) + change
+  if (count === 0) counts.delete(name)
+  else counts.set(name, count)
 }

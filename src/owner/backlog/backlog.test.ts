@@ -140,6 +140,18 @@ it('admits a resent bulk line immediately, even if there is no capacity', () => 
   expect(backlog.takeBatch().map(({ entry }) => entry.id)).toEqual(['thing.do/default/a', 'thing.do/default/c'])
 })
 
+it('lets no later command overtake a queued bulk line of its key', () => {
+  const { backlog, add, commit } = createBacklog({ inFlightMax: 1 })
+  add('a')
+  add('line', { patient: true })
+  commit(backlog.takeBatch())()
+  expect(() => add('later')).toThrow(expect.objectContaining({ code: 'queue-slow', retryable: true }))
+  backlog.drainBulkQueue()
+  commit(backlog.takeBatch())()
+  add('later')
+  expect(backlog.takeBatch().map(({ entry }) => entry.id)).toEqual(['thing.do/default/later'])
+})
+
 it('tracks the id of a command until home has persisted the command', () => {
   const { backlog, received, add } = createBacklog()
   const id = 'thing.do/default/a'
