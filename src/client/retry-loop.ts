@@ -37,8 +37,8 @@ export interface Request<Result> {
    * attempt is extended to `waitingMsMax` while its node is alive, or is the only node.
    */
   readonly prefersWait?: boolean
-  /** Returns the request for this command's outcome, which serves as the health check of a silent node. */
-  readonly lookup?: () => Pick<Request<Result>, 'path' | 'headers'>
+  /** Returns the GET request that checks a silent node while this command is its oldest. */
+  readonly healthCheck?: () => Pick<Request<Result>, 'path' | 'headers'>
   /**
    * The timeout for one attempt, in milliseconds. Use `Infinity` if `fetch` enforces its own timeouts. Default: half of
    * the remaining time, so that time is left to try another node.
@@ -287,19 +287,12 @@ export class RetryLoop {
     return sendRequest(this.#options.fetch, node.url, outgoing, deadline)
   }
 
-  #healthCheck<Result>(node: Node, { lookup }: Request<Result>): HealthCheck | undefined {
-    if (lookup === undefined) return undefined
-    let misses = 0
-    const get = (target: ReturnType<typeof lookup>, deadline: Deadline): Promise<Reply> =>
-      sendRequest(this.#options.fetch, node.url, { method: 'GET', body: null, ...target }, deadline)
-    return async (deadline, isStrict) => {
-      // A former owner that is cut off from home still reports its commands as pending.
-      if (isStrict && (await get({ path: '/readyz', headers: {} }, new Deadline(waitingMsMax, deadline.signal))).status === 503)
-        return false
-      const reply = await get(lookup(), deadline)
-      // The first check may overtake its command. A command that is still missing at the next check was lost.
-      if (problemOf(reply)?.code === 'outcome-missing') return ++misses === 1
-      return (reply.status > 0 && reply.status < 500) || retryAfterRefusal(reply) !== null
+  #healthCheck<Result>(node: Node, { healthCheck }: Request<Result>): HealthCheck | undefined {
+    if (healthCheck === undefined) return undefined
+    return async (deadline) => {
+      const reply = await sendRequest(this.#options.fetch, node.url, { method: 'GET', body: null, ...healthCheck() }, deadline)
+      if (problemOf(reply)?.code === 'outcome-missing') return 'missing'
+      return (reply.status > 0 && reply.status < 500) || retryAfterRefusal(reply) !== null ? 'passed' : 'failed'
     }
   }
 

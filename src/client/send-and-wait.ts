@@ -36,7 +36,7 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
   const storedId = unquoted(id)
   const read = (reply: Reply): ReturnType<typeof readOutcome> => readOutcome(reply, storedId)
   const endAt = performance.now() + timeoutMs
-  const lookup = () => ({ path: `/outcomes/${name}/${encodeURIComponent(storedId)}`, headers })
+  const outcomePath = (): string => `/outcomes/${name}/${encodeURIComponent(storedId)}`
   let path = `/commands/${name}`
   let sent = await retryLoop.send(
     {
@@ -46,7 +46,7 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
       body,
       read,
       prefersWait: true,
-      lookup,
+      healthCheck: () => ({ path: `${outcomePath()}?probe`, headers }),
       keepsRunning: true,
       hedge: commandHedge,
     },
@@ -61,7 +61,7 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
     await pause(Math.min(sent.reply.retryAfterMs ?? pollMs, endAt - performance.now()), signal)
     const leftMs = endAt - performance.now()
     if (leftMs <= 0 || signal?.aborted === true) break
-    path = lookup().path
+    path = outcomePath()
     sent = await retryLoop.send(
       { method: 'GET', path: path + query, headers, body: null, read, hedge: commandHedge },
       { timeoutMs: leftMs, signal },

@@ -26,7 +26,7 @@ function setUpClient(serve: (each: Attempt) => void = () => {}, urls = ['http://
         const text = JSON.stringify(code === undefined ? { id: headers['idempotency-key'], status: 'committed' } : { code })
         resolve({ status, headers: { get: () => null }, body: null, text: async () => text })
       }
-      if (url.includes('/outcomes/') || url.endsWith('/readyz')) return respond(503, 'not-ready')
+      if (url.includes('/outcomes/')) return respond(503, 'not-ready')
       attempts.push({ node: new URL(url).host, isQuery: method === 'GET', signal, respond })
       serve(attempts.at(-1) as Attempt)
     })
@@ -61,6 +61,7 @@ test('all calls move from an unresponsive node to a serving node, and new calls 
   send(100)
   await advance(1_400)
   expect(ends).toEqual(Array(100).fill('committed'))
+  expect(vi.getTimerCount()).toBe(0)
   attempts.length = 0
   send(100)
   await advance(1_400)

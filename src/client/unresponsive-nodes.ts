@@ -11,8 +11,8 @@
  *   only add load. Only the oldest requests are hedged, as probes, because they have the least time left.
  *
  * A busy node is silent too, because commands wait in its waiting room for seconds. So a node that serves no commands
- * first gets a health check, one for all of its requests. The check asks for the outcome of the oldest command, so it
- * also fails if the node cannot reach the owner. A node that passes gets up to `waitingMsMax`.
+ * first gets a health check, one for all of its requests. The node passes if it is serving other callers, or if it is
+ * ready and its owner knows the oldest command (`edge/routes/outcomes.ts`). A node that passes gets up to `waitingMsMax`.
  */
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 import { Deadline } from './deadline.ts'
@@ -81,10 +81,18 @@ class NodeWaits {
   /** When the last health check was sent, as a duration of the node's silence. Null if this silence has had no check. */
   checkedAtMs: number | null = null
   hasPassed: boolean | null = null
+  misses = 0
+
+  /** Forgets the previous silence, and its health check. */
+  reset(): void {
+    this.check?.abort()
+    Object.assign(this, { otherServedAtMs: null, probes: 0, check: null, checkedAtMs: null, hasPassed: null, misses: 0 })
+  }
 }
 
-/** Resolves to true if the node is healthy. A strict check also requires that the node is ready. */
-export type HealthCheck = (deadline: Deadline, isStrict: boolean) => Promise<boolean>
+/** 'missing' means that the node is healthy, but does not know the command. */
+type CheckResult = 'passed' | 'missing' | 'failed'
+export type HealthCheck = (deadline: Deadline) => Promise<CheckResult>
 
 /**
  * Detects unresponsive nodes for one kind of request. Commands and queries need separate detectors, because a node that
@@ -123,7 +131,7 @@ export class UnresponsiveNodeDetector {
     if (this.#waits.get(request.node)?.requests.delete(request) !== true || --this.#count > 0) return
     clearTimeout(this.#timer)
     this.#timer = undefined
-    for (const { check } of this.#waits.values()) check?.abort()
+    for (const waits of this.#waits.values()) waits.reset()
   }
 
   /** Returns true if the node has just served a request, or has passed its last health check. */
@@ -148,7 +156,7 @@ export class UnresponsiveNodeDetector {
     this.#hasServed = false
     for (const waits of this.#waits.values()) {
       const silentMs = waits.progressAge.observe(waits.progress, now, pollGapMsMax)
-      if (silentMs === 0) Object.assign(waits, { otherServedAtMs: null, probes: 0, checkedAtMs: null, hasPassed: null })
+      if (silentMs === 0) waits.reset()
       // A response from another node suggests that only the silent node has a problem. Count such a response only after the
       // silence has lasted half of `silentMsMax`. An earlier response may already have been in transit when all nodes stopped
       // responding.
@@ -169,9 +177,15 @@ export class UnresponsiveNodeDetector {
     if (waits.check !== null && ageMs >= (besideOthersMs ?? checkMsMax)) waits.hasPassed = false
     if (waits.check !== null || (!isFirst && ageMs < (besideOthersMs ?? checkIntervalMs))) return
     waits.checkedAtMs = silentMs
-    waits.check = new Deadline(waitingMsMax, undefined)
-    const record = (hasPassed: boolean): void => void Object.assign(waits, { check: null, hasPassed })
-    oldest.check(waits.check, besideOthersMs !== null).then(record, () => record(false))
+    const check = new Deadline(waitingMsMax, undefined)
+    waits.check = check
+    const record = (result: CheckResult): void => {
+      if (waits.check !== check) return
+      waits.check = null
+      // The first check may overtake its command. A command that is missing at a later check was lost.
+      waits.hasPassed = result === 'passed' || (result === 'missing' && ++waits.misses === 1)
+    }
+    oldest.check(check).then(record, () => record('failed'))
   }
 
   #hedgeRequests(waits: NodeWaits, silentMs: number): void {

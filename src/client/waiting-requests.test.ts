@@ -18,7 +18,7 @@ interface Scene {
   readonly timeoutMs?: number
   /** `n` counts the commands that have reached any node. */
   readonly command: (node: string, n: number) => Response
-  readonly lookup?: (node: string, atMs: number, path: string) => Response
+  readonly lookup?: (node: string, atMs: number) => Response
 }
 
 const never: Response = [3_600_000, 200]
@@ -31,13 +31,13 @@ async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, looku
   const seen = { commands: 0, closed: 0, checks: 0, lastMs: 0 }
   const fetch: Fetch = (url, { headers, signal }) =>
     new Promise((resolve) => {
-      const { host, pathname } = new URL(url)
+      const { host, pathname, search } = new URL(url)
       const isCommand = pathname.startsWith('/commands/')
       let response: Response = [1, 200]
       if (isCommand) response = command(host, seen.commands++)
       else {
-        seen.checks += 1
-        response = lookup(host, performance.now() - startedAt, pathname)
+        if (search === '?probe') seen.checks += 1
+        response = lookup(host, performance.now() - startedAt)
       }
       const [ms, status, code] = response
       const isPending = isCommand && status === 200 && ms > Number(headers['prefer']?.slice('wait='.length)) * 1_000
@@ -67,6 +67,7 @@ test.each([
   ['a', 1, 202],
   ['abc', 1, 202],
   ['abc', 200, 202],
+  ['abc', 200, 204],
   ['abc', 1, 404],
 ])('commands that wait five seconds are sent once: nodes %s, %i calls, the lookup responds with %i', async (nodes, calls, status) => {
   const seen = await run({ nodes, calls, command: () => [5_000, 200], lookup: () => [1_200, status] })
@@ -74,9 +75,10 @@ test.each([
   expect(seen.checks).toBeLessThanOrEqual(nodes === 'a' ? 0 : 2 * Math.min(calls, nodes.length))
 })
 
-test('commands stay on a node where they wait, although another node serves its commands', async () => {
-  const seen = await run({ calls: 100, command: (node, n) => [node === 'a' ? 5_000 : n * 40, 200] })
+test.each([1, 400])('commands stay on a node that passes its check in %i ms, although another node serves commands', async (ms) => {
+  const seen = await run({ calls: 100, command: (node, n) => [node === 'a' ? 5_000 : n * 40, 200], lookup: () => [ms, 204] })
   expect(seen).toMatchObject({ ends: ['committed'], commands: 100, closed: 0 })
+  expect(seen.checks).toBeGreaterThan(0)
 })
 
 test('no more commands are sent again after a late health check has passed', async () => {
@@ -127,13 +129,32 @@ test('a command stays on a node that refuses the check because it is full', asyn
   expect(seen).toMatchObject({ ends: ['committed'], commands: 1 })
 })
 
+test('many lost commands leave their node without a pause', async () => {
+  const seen = await run({
+    calls: 2_000,
+    command: (node, n) => (node === 'a' ? never : [n < 2_000 ? n / 2 : 1, 200]),
+    lookup: () => [1, 404, 'outcome-missing'],
+  })
+  expect(seen.ends).toEqual(['committed'])
+  expect(seen.lastMs).toBeLessThan(2_500)
+})
+
+test('a check that hangs does not count against a node that has since served a command', async () => {
+  const seen = await run({
+    calls: 100,
+    command: (node, n) => [node === 'b' ? n * 40 : n === 0 ? 800 : 5_000, 200],
+    lookup: (_, atMs) => (atMs < 800 ? never : [1, 204]),
+  })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 100 })
+})
+
 test('a lost command is sent again in time for a short timeout', async () => {
   const seen = await run({ nodes: 'a', timeoutMs: 4_000, command: (_, n) => (n === 0 ? never : [1, 200]) })
   expect(seen).toMatchObject({ ends: ['committed'], commands: 2 })
 })
 
 test('a node that has passed its check is checked again soon while another node serves commands', async () => {
-  const lookup = (_: string, atMs: number, path: string): Response => (atMs > 800 && path === '/readyz' ? [1, 503, 'not-ready'] : [1, 202])
+  const lookup = (_: string, atMs: number): Response => (atMs > 800 ? [1, 503, 'not-ready'] : [1, 202])
   const seen = await run({ calls: 20, command: (node, n) => (node === 'a' ? never : [n < 20 ? n * 45 : 1, 200]), lookup })
   expect(seen.ends).toEqual(['committed'])
   expect(seen.lastMs).toBeLessThan(1_300)

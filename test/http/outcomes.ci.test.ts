@@ -1,15 +1,16 @@
 /** Tests GET /outcomes/:command/:id, both as a plain request and as a stream of server-sent events. */
 import { fastify as createFastify } from 'fastify'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
 import type { App } from '../../src/index.ts'
+import { RefusalPacer } from '../../src/edge/admission/refusal-pacer.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { type TestResponse, blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { type RawClient, rawClient } from './raw.ts'
 import { serve } from './path-selection.ts'
-import { withLink } from './wrapped-app.ts'
+import { withLink, withMembers } from './wrapped-app.ts'
 
 const events = { accept: 'text/event-stream' }
 
@@ -66,6 +67,51 @@ describe('an outcome', () => {
     await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
     const response = await call(`${url}/outcomes/echo.any/k1`, { method: 'HEAD', headers: events })
     expect([response.status, response.text, response.headers.get('headrace-status')]).toEqual([200, '', 'committed'])
+  })
+})
+
+describe('a probe', () => {
+  /** The node's clock moves only when the test moves it. */
+  async function startProbed(wrap = (app: App): App => app) {
+    const app = shop({ dataDir: temporaryFolder() })
+    const server = await serve(wrap(app), { port: 0, logLevel: 'silent', statusTimeoutMs: 30_000 })
+    afterTest(() => server.close())
+    const now = Math.ceil(performance.now())
+    const clock = vi.spyOn(performance, 'now').mockReturnValue(now)
+    afterTest(() => clock.mockRestore())
+    const order = () => post(`${server.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
+    const probe = (id = 'k1') => call(`${server.url}/outcomes/echo.any/${id}?probe`)
+    return { order, probe, fallSilent: () => clock.mockReturnValue(now + 250) }
+  }
+
+  test('passes without a lookup while the node serves commands', async () => {
+    const { order, probe } = await startProbed((app) => withLink(app, { outcome: () => Promise.reject(new HeadraceError('not-ready')) }))
+    expect((await probe()).status).toBe(503)
+    await order()
+    const response = await probe()
+    expect([response.status, response.headers.get('cache-control')]).toEqual([204, 'no-store'])
+  })
+
+  test('of a silent node is a lookup, and is not held back in a flood of refusals', async () => {
+    const { order, probe, fallSilent } = await startProbed()
+    const delayMs = vi.spyOn(RefusalPacer.prototype, 'delayMs')
+    afterTest(() => delayMs.mockRestore())
+    await order()
+    fallSilent()
+    expect([(await probe()).status, (await probe('never')).json['code']]).toEqual([200, 'outcome-missing'])
+    expect(delayMs).not.toHaveBeenCalled()
+  })
+
+  test('fails on a node that is not ready only once it serves no commands, and does not reveal the reason', async () => {
+    const { order, probe, fallSilent } = await startProbed((app) =>
+      withMembers(app, { status: async () => ({ ...(await app.status()), reason: 'secret' }) }),
+    )
+    await order()
+    expect((await probe()).status).toBe(204)
+    fallSilent()
+    const response = await probe()
+    expect([response.status, response.json['code']]).toEqual([503, 'not-ready'])
+    expect(response.text).not.toContain('secret')
   })
 })
 

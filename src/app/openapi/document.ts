@@ -224,10 +224,18 @@ const outcomePath = ({ security, codes }: RouteSecurity): JsonSchema => ({
         description: "In an app with partitions, the value of the command's `partitionBy` field. Without it, every partition is asked.",
         schema: { type: 'string', minLength: 1 },
       },
+      {
+        name: 'probe',
+        in: 'query',
+        description:
+          'With any value, asks whether to keep waiting for the command at this node. A node that is not ready responds with 503.',
+        schema: { type: 'string' },
+      },
     ],
     responses: {
       200: ref('responses', 'StoredOutcome'),
       202: ref('responses', 'Pending'),
+      204: { description: 'Only with `probe`: the node is serving commands.' },
       ...problemResponses('id-invalid', 'outcome-missing', 'streams-full', 'stopping', ...codes),
     },
   },

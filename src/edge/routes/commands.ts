@@ -110,11 +110,13 @@ class CommandResponder implements Caller {
 
   settled(outcome: Settled): void {
     if (!this.#beginResponse()) return
+    this.#edge.servedAt = performance.now()
     this.#reply.send(prepareOutcomeReply(this.#reply, outcome, outcome.status === 'failed' ? 500 : 200))
   }
 
   kept(): void {
     if (!this.#beginResponse()) return
+    this.#edge.servedAt = performance.now()
     const pending = { ...this.#address, routingValue: this.#routingValue }
     this.#reply.header('location', outcomePath(resolvePrefix(this.#edge.prefix, this.#reply.request.url, 2), pending))
     this.#reply.send(preparePendingReply(this.#reply, pending))

@@ -33,7 +33,7 @@ export function getReadyz(edge: Edge) {
 }
 
 /** Returns the reason why the node is not ready, or null if it is ready. Rethrows errors that do not describe the state of the app. */
-async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
+export async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
   if (edge.leaving) return new HeadraceError('stopping')
   try {
     const status = await edge.readiness.check()

@@ -1,4 +1,9 @@
-/** Handles GET /outcomes/:command/:id?routingValue=…. Responds with the stored outcome, or reports that the command is still pending. */
+/**
+ * Handles GET /outcomes/:command/:id?routingValue=…. Responds with the stored outcome, or reports that the command is still pending.
+ *
+ * With `?probe`, the request is a *probe*: a client whose commands get no response asks whether it should keep waiting at
+ * this node. A late response makes the client resend its commands, so a flood of refusals does not delay its 404.
+ */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
 import type { CommandAddress } from '../../link/contract.ts'
@@ -10,7 +15,11 @@ import type { Edge } from '../edge.ts'
 import { lastEventWasOutcome, openOutcomeStream, retryEventBody } from './server-sent-events.ts'
 import { wantsEvents } from './event-stream-format.ts'
 import { checkId } from './headers.ts'
+import { whyNotReady } from './health.ts'
 import { asHeadraceError, reportProblem } from './problem-document.ts'
+
+/** A node passes every probe for this long after it has served a command. Clients first probe after twice this time. */
+const servingMs = 250
 
 /** The message is the same whether or not another tenant has used the id. */
 export function missingOutcomeError({ command, tenant, id }: CommandAddress): HeadraceError {
@@ -30,8 +39,12 @@ export function getOutcome(edge: Edge) {
     const id = checkId(request.params['*'])
     const routingValue = textOf(request.query, 'routingValue')
     reply.header('cache-control', 'no-store').header('vary', 'accept')
-    const asEvents = wantsEvents(request)
+    const isProbe = request.query['probe'] !== undefined
+    if (isProbe && performance.now() - edge.servedAt < servingMs) return reply.code(204).send()
+    const asEvents = !isProbe && wantsEvents(request)
     try {
+      // A former owner that is cut off from home still reports its commands as pending.
+      if (isProbe && (await whyNotReady(edge)) !== null) throw new HeadraceError('not-ready')
       const { tenant } = await edge.identities.identify(request)
       refuseNamedTenant(headers['headrace-tenant'], edge.link)
       const address = { command, tenant, id, routingValue }
@@ -46,6 +59,7 @@ export function getOutcome(edge: Edge) {
       return preparePendingReply(reply, address)
     } catch (cause) {
       const error = asHeadraceError(cause)
+      if (isProbe && error.code === 'outcome-missing') throw error
       // Report 'streams-full' as an HTTP error instead of inside the event stream, because clients rely on getting 429 when
       // `eventStreamsMax` is exceeded.
       if (!asEvents || !error.retryable || error.code === 'streams-full') return rejectPaced(error)

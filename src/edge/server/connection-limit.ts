@@ -4,7 +4,7 @@
  *
  * A connection beyond the limit is an excess connection. It gets one response, and is then closed:
  *
- * - A health check or an operator's GET request is served, so that a full node does not look dead.
+ * - A health check, a client's probe or an operator's GET request is served, so that a full node does not look dead.
  * - Any other request is held back, and then gets 503. When another connection closes, the oldest held request
  *   takes its place, and is served.
  *
@@ -25,7 +25,7 @@ import { lingeringClose } from './lingering-close.ts'
 const holdMsPerConnection = 4
 const holdMsMax = 5_000
 
-const operatorPath = /^\/(?:(?:livez|readyz|metrics)(?:\?|$)|admin\/)/
+const alwaysServed = /^\/(?:(?:livez|readyz|metrics)(?:\?|$)|admin\/|outcomes\/[^?]*\?probe$)/
 const problem = problemOf(new HeadraceError('connections-full'))
 const problemText = JSON.stringify(problem)
 const problemHeaders = { 'content-type': problemMediaType, 'retry-after': String(problem.retryAfter) }
@@ -76,7 +76,7 @@ export class ConnectionLimit implements LimitedServer {
     const { socket, method, url = '' } = request
     // A pipelined request has no socket yet. Its response is queued at once, because Node stops reading when responses pile up.
     if (response.socket === null) return void response.writeHead(problem.status, problemHeaders).end(problemText)
-    if ((method === 'GET' || method === 'HEAD') && operatorPath.test(url)) return serve(request, response.setHeader('connection', 'close'))
+    if ((method === 'GET' || method === 'HEAD') && alwaysServed.test(url)) return serve(request, response.setHeader('connection', 'close'))
     const endHold = (): void => {
       clearTimeout(timer)
       this.#held.delete(decide)
