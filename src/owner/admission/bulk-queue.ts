@@ -2,6 +2,7 @@
  * Queues the lines (commands) of bulk requests until the owner has capacity for them. Lines are admitted in their order
  * of arrival, so that lines with the same key keep their order.
  */
+import type { CommandMessage } from '../../link/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
@@ -10,9 +11,9 @@ const commandsMax = 1_000_000
 
 export const bulkQueueFullError = new HeadraceError('queue-slow', undefined, { retryAfterMs: 1_000 })
 
-export const behindBulkError = new HeadraceError(
+const behindBulkError = new HeadraceError(
   'queue-slow',
-  'Earlier lines of a bulk request are waiting for the same key. Send the command again after the pause.',
+  'Earlier commands for this key are waiting for capacity. Send the command again after the pause.',
   { retryAfterMs: 1_000 },
 )
 
@@ -48,8 +49,9 @@ export class BulkQueue<Line extends QueuedLine> {
     return this.#countById.has(id)
   }
 
-  hasKey(key: string): boolean {
-    return this.#countByKey.size > 0 && this.#countByKey.has(key)
+  /** Throws 'queue-slow' for a single command whose key has lines here. A resent command is older than the lines. */
+  refuseOvertaking(key: string, { patient, again }: Pick<CommandMessage, 'patient' | 'again'>): void {
+    if (!patient && !again && !this.isEmpty && this.#countByKey.has(key)) throw behindBulkError
   }
 
   push(command: Line): void {

@@ -11,9 +11,11 @@ import {
   startForTest,
   sendCommand,
   stateOf,
+  temporaryFolder,
   type TestReceipt,
 } from '../../../test/support/apps.ts'
 import type { HeadraceError } from '../../index.ts'
+import { sqliteQueue } from '../../queue/sqlite/engine.ts'
 
 const capacity = 20
 
@@ -113,4 +115,13 @@ describe('a crowd', () => {
     other.exec('rollback')
     expect(await resultsOf(send(n, 200))).toEqual({ committed: 200 })
   })
+})
+
+it('with a command queue, a small command does not overtake a large bulk line of its key that waits for capacity', async () => {
+  const { app } = createNotesApp({ waitingBytesMax: 4_096 })
+  afterTest(() => app.stop())
+  await app.start({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
+  sendCommand(app, 'note.run', { key: 'a', value: 1, padding: 'x'.repeat(4_096) }, { patient: true }).outcome.catch(() => {})
+  expect(await resultsOf([sendCommand(app, 'note.run', { key: 'a', value: 2 })])).toEqual({ 'queue-slow': 1 })
+  expect(await resultsOf([sendCommand(app, 'note.run', { key: 'b', value: 3 })])).toEqual({ committed: 1 })
 })

@@ -27,7 +27,7 @@ import { type BlockedKeyInfo, BlockedKeys, type DueKeys, type KeyState } from '.
 import { type PendingReply, Callers } from './waiting-callers.ts'
 import { type CallerRequests, type Command, CommandState, entryOf } from '../command.ts'
 import { WaitingRoom } from '../admission/waiting-room.ts'
-import { BulkQueue, behindBulkError, bulkQueueFullError, isCommandSpecific } from '../admission/bulk-queue.ts'
+import { BulkQueue, bulkQueueFullError, isCommandSpecific } from '../admission/bulk-queue.ts'
 import { SuspectGroups } from '../failures/suspects.ts'
 import { idReusedError } from '../outcome.ts'
 import { ReadyQueue, type ReadRange } from './ready-queue.ts'
@@ -197,7 +197,7 @@ export class Backlog {
     const refusal = again ? null : this.#refusal(entry)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
-    if (!again && !patient && this.#bulkQueue.hasKey(entry.key)) throw behindBulkError
+    this.#bulkQueue.refuseOvertaking(entry.key, message)
     // The edges limit the lines of bulk requests. A line that waited for room would hold up the lines of all other keys.
     if (!again && !patient && (mustWait || this.#room.hasKey(entry.key))) {
       const roomRefusal = this.#room.refusal(entry, entry.input.length, mustWait ? (checked.command.options.priority ?? 'normal') : null)
