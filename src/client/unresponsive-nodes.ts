@@ -81,12 +81,13 @@ class NodeWaits {
   /** When the last health check was sent, as a duration of the node's silence. Null if this silence has had no check. */
   checkedAtMs: number | null = null
   hasPassed: boolean | null = null
-  misses = 0
+  /** The request whose command the node did not know at the last check that missed one. */
+  missing: WatchedRequest | null = null
 
   /** Forgets the previous silence, and its health check. */
   reset(): void {
     this.check?.abort()
-    Object.assign(this, { otherServedAtMs: null, probes: 0, check: null, checkedAtMs: null, hasPassed: null, misses: 0 })
+    Object.assign(this, { otherServedAtMs: null, probes: 0, check: null, checkedAtMs: null, hasPassed: null, missing: null })
   }
 }
 
@@ -182,8 +183,12 @@ export class UnresponsiveNodeDetector {
     const record = (result: CheckResult): void => {
       if (waits.check !== check) return
       waits.check = null
-      // The first check may overtake its command. A command that is missing at a later check was lost.
-      waits.hasPassed = result === 'passed' || (result === 'missing' && ++waits.misses === 1)
+      // A check may overtake its command, or a refusal that is held back. So a miss fails only if the node has never responded
+      // to the request of the previous miss.
+      const { missing, requests } = waits
+      const isLost = missing !== null && (requests.has(missing) || missing.deadline?.expiredEarly === true)
+      waits.hasPassed = result === 'passed' || (result === 'missing' && !isLost)
+      if (result === 'missing') waits.missing = oldest
     }
     oldest.check(check).then(record, () => record('failed'))
   }

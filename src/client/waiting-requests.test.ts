@@ -139,6 +139,15 @@ test('many lost commands leave their node without a pause', async () => {
   expect(seen.lastMs).toBeLessThan(2_500)
 })
 
+test('a command that was missing because it had been refused does not count against the next command', async () => {
+  const seen = await run({
+    calls: 100,
+    command: (node, n) => (n === 0 ? [700, 429, 'rate-limited'] : node === 'a' ? [1_400, 200] : [n * 10, 200]),
+    lookup: () => [1, 404, 'outcome-missing'],
+  })
+  expect(seen).toMatchObject({ ends: ['committed'], commands: 101, closed: 0 })
+})
+
 test('a check that hangs does not count against a node that has since served a command', async () => {
   const seen = await run({
     calls: 100,

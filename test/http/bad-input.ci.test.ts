@@ -292,7 +292,7 @@ describe('connection limits', () => {
 
   test.each([
     ['a health check is served', 'GET /readyz HTTP/1.1\r\nhost: a', /^HTTP\/1\.1 200 .*"ready"/s],
-    ['a probe is served', 'GET /outcomes/echo.any/k1?probe HTTP/1.1\r\nhost: a', /^HTTP\/1\.1 404 .*"outcome-missing"/s],
+    ['a probe is served', 'GET /outcomes/echo.any/k1?routingValue=a&probe=1 HTTP/1.1\r\nhost: a', /^HTTP\/1\.1 404 .*"outcome-missing"/s],
     ['the metrics show it', 'GET /metrics HTTP/1.1\r\nhost: a', /\nheadrace_http_connections_left\S* 0\n/],
     ['a HEAD request gets no body', 'HEAD /queries/a HTTP/1.1\r\nhost: a', /^HTTP\/1\.1 503 [^{]*$/],
     [

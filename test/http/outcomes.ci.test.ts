@@ -80,8 +80,9 @@ describe('a probe', () => {
     const clock = vi.spyOn(performance, 'now').mockReturnValue(now)
     afterTest(() => clock.mockRestore())
     const order = () => post(`${server.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
-    const probe = (id = 'k1') => call(`${server.url}/outcomes/echo.any/${id}?probe`)
-    return { order, probe, fallSilent: () => clock.mockReturnValue(now + 250) }
+    const lookUp = (rest: string) => call(`${server.url}/outcomes/echo.any/${rest}`)
+    const probe = (id = 'k1') => lookUp(`${id}?probe`)
+    return { order, lookUp, probe, fallSilent: () => clock.mockReturnValue(now + 250) }
   }
 
   test('passes without a lookup while the node serves commands', async () => {
@@ -92,14 +93,17 @@ describe('a probe', () => {
     expect([response.status, response.headers.get('cache-control')]).toEqual([204, 'no-store'])
   })
 
-  test('of a silent node is a lookup, and is not held back in a flood of refusals', async () => {
-    const { order, probe, fallSilent } = await startProbed()
+  test('of a silent node is a lookup, whose 404 waits only behind the refusals of other probes', async () => {
+    const { order, lookUp, probe, fallSilent } = await startProbed()
     const delayMs = vi.spyOn(RefusalPacer.prototype, 'delayMs')
     afterTest(() => delayMs.mockRestore())
     await order()
     fallSilent()
     expect([(await probe()).status, (await probe('never')).json['code']]).toEqual([200, 'outcome-missing'])
-    expect(delayMs).not.toHaveBeenCalled()
+    await lookUp('never')
+    const [probePacer, otherPacer] = delayMs.mock.contexts
+    expect(delayMs).toHaveBeenCalledTimes(2)
+    expect(probePacer).not.toBe(otherPacer)
   })
 
   test('fails on a node that is not ready only once it serves no commands, and does not reveal the reason', async () => {

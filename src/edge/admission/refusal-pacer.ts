@@ -32,13 +32,13 @@ export class RefusalPacer {
 }
 
 /** All servers of a process share this object, because they share the thread that it protects. */
-const pacer = new RefusalPacer()
+const sharedPacer = new RefusalPacer()
 
 /**
  * Calls `send` now, or later during a flood. Returns true if the call was held back. A problem of the node itself is
  * never held back, so that the caller can turn to another node.
  */
-export function paceRefusal(error: unknown, send: () => void): boolean {
+export function paceRefusal(error: unknown, send: () => void, pacer = sharedPacer): boolean {
   const isRefusal = HeadraceError.is(error) && (error.status < 500 || limitCodes.has(error.code)) && error.code !== 'wait-aborted'
   const delayMs = isRefusal ? pacer.delayMs(performance.now()) : 0
   if (delayMs === 0) send()
@@ -47,6 +47,6 @@ export function paceRefusal(error: unknown, send: () => void): boolean {
   return delayMs > 0
 }
 
-export function rejectPaced(error: unknown): Promise<never> {
-  return new Promise((_resolve, reject) => paceRefusal(error, () => reject(error)))
+export function rejectPaced(error: unknown, pacer?: RefusalPacer): Promise<never> {
+  return new Promise((_resolve, reject) => paceRefusal(error, () => reject(error), pacer))
 }

@@ -2,7 +2,7 @@
  * Handles GET /outcomes/:command/:id?routingValue=…. Responds with the stored outcome, or reports that the command is still pending.
  *
  * With `?probe`, the request is a *probe*: a client whose commands get no response asks whether it should keep waiting at
- * this node. A late response makes the client resend its commands, so a flood of refusals does not delay its 404.
+ * this node. A late response makes the client resend its commands, so only a flood of probes delays a probe.
  */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
@@ -10,7 +10,7 @@ import type { CommandAddress } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type QueryParameters, textOf } from './admin-parameters.ts'
 import { prepareOutcomeReply, preparePendingReply } from './responses.ts'
-import { rejectPaced } from '../admission/refusal-pacer.ts'
+import { RefusalPacer, rejectPaced } from '../admission/refusal-pacer.ts'
 import type { Edge } from '../edge.ts'
 import { lastEventWasOutcome, openOutcomeStream, retryEventBody } from './server-sent-events.ts'
 import { wantsEvents } from './event-stream-format.ts'
@@ -20,6 +20,7 @@ import { asHeadraceError, reportProblem } from './problem-document.ts'
 
 /** A node passes every probe for this long after it has served a command. Clients first probe after twice this time. */
 const servingMs = 250
+const probePacer = new RefusalPacer()
 
 /** The message is the same whether or not another tenant has used the id. */
 export function missingOutcomeError({ command, tenant, id }: CommandAddress): HeadraceError {
@@ -59,7 +60,7 @@ export function getOutcome(edge: Edge) {
       return preparePendingReply(reply, address)
     } catch (cause) {
       const error = asHeadraceError(cause)
-      if (isProbe && error.code === 'outcome-missing') throw error
+      if (isProbe) return rejectPaced(error, probePacer)
       // Report 'streams-full' as an HTTP error instead of inside the event stream, because clients rely on getting 429 when
       // `eventStreamsMax` is exceeded.
       if (!asEvents || !error.retryable || error.code === 'streams-full') return rejectPaced(error)

@@ -25,7 +25,7 @@ import { lingeringClose } from './lingering-close.ts'
 const holdMsPerConnection = 4
 const holdMsMax = 5_000
 
-const alwaysServed = /^\/(?:(?:livez|readyz|metrics)(?:\?|$)|admin\/|outcomes\/[^?]*\?probe$)/
+const alwaysServed = /^\/(?:(?:livez|readyz|metrics)(?:\?|$)|admin\/|outcomes\/[^?]*\?(?:.*&)?probe(?:[=&]|$))/
 const problem = problemOf(new HeadraceError('connections-full'))
 const problemText = JSON.stringify(problem)
 const problemHeaders = { 'content-type': problemMediaType, 'retry-after': String(problem.retryAfter) }
