@@ -2,7 +2,6 @@
  * Queues the lines (commands) of bulk requests until the owner has capacity for them. Lines are admitted in their order
  * of arrival, so that lines with the same key keep their order.
  */
-import type { CommandMessage } from '../../link/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
@@ -11,8 +10,9 @@ const commandsMax = 1_000_000
 
 export const bulkQueueFullError = new HeadraceError('queue-slow', undefined, { retryAfterMs: 1_000 })
 
+/** After 'queue-full', unlike 'queue-slow', the owner looks up the id. So a repeated request still gets its outcome. */
 const behindBulkError = new HeadraceError(
-  'queue-slow',
+  'queue-full',
   'Earlier commands for this key are waiting for capacity. Send the command again after the pause.',
   { retryAfterMs: 1_000 },
 )
@@ -49,9 +49,9 @@ export class BulkQueue<Line extends QueuedLine> {
     return this.#countById.has(id)
   }
 
-  /** Throws 'queue-slow' for a single command whose key has lines here. A resent command is older than the lines. */
-  refuseOvertaking(key: string, { patient, again }: Pick<CommandMessage, 'patient' | 'again'>): void {
-    if (!patient && !again && !this.isEmpty && this.#countByKey.has(key)) throw behindBulkError
+  /** Throws 'queue-full' if lines with this key are waiting. */
+  refuseOvertaking(key: string): void {
+    if (!this.isEmpty && this.#countByKey.has(key)) throw behindBulkError
   }
 
   push(command: Line): void {

@@ -118,10 +118,15 @@ describe('a crowd', () => {
 })
 
 it('with a command queue, a small command does not overtake a large bulk line of its key that waits for capacity', async () => {
+  // A resend is refused only after the queue has been empty for a while.
+  vi.useRealTimers()
   const { app } = createNotesApp({ waitingBytesMax: 4_096 })
   afterTest(() => app.stop())
   await app.start({ queue: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) })
+  const sendFirst = () => sendCommand(app, 'note.run', { key: 'a', value: 0 }, { id: 'first' })
+  await sendFirst().outcome
   sendCommand(app, 'note.run', { key: 'a', value: 1, padding: 'x'.repeat(4_096) }, { patient: true }).outcome.catch(() => {})
-  expect(await resultsOf([sendCommand(app, 'note.run', { key: 'a', value: 2 })])).toEqual({ 'queue-slow': 1 })
-  expect(await resultsOf([sendCommand(app, 'note.run', { key: 'b', value: 3 })])).toEqual({ committed: 1 })
+  const later = [false, true].map((again) => sendCommand(app, 'note.run', { key: 'a', value: 2 }, { again }))
+  expect(await resultsOf(later)).toEqual({ 'queue-full': 2 })
+  expect(await resultsOf([sendFirst(), sendCommand(app, 'note.run', { key: 'b', value: 3 })])).toEqual({ committed: 2 })
 })

@@ -145,7 +145,7 @@ it('lets no later command overtake a queued bulk line of its key', () => {
   add('a')
   add('line', { patient: true })
   commit(backlog.takeBatch())()
-  expect(() => add('later')).toThrow(expect.objectContaining({ code: 'queue-slow', retryable: true }))
+  expect(() => add('later')).toThrow(expect.objectContaining({ code: 'queue-full', retryable: true }))
   backlog.drainBulkQueue()
   commit(backlog.takeBatch())()
   add('later')

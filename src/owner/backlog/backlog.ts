@@ -197,7 +197,7 @@ export class Backlog {
     const refusal = again ? null : this.#refusal(entry)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
-    this.#bulkQueue.refuseOvertaking(entry.key, message)
+    if (!again && !patient) this.#bulkQueue.refuseOvertaking(entry.key)
     // The edges limit the lines of bulk requests. A line that waited for room would hold up the lines of all other keys.
     if (!again && !patient && (mustWait || this.#room.hasKey(entry.key))) {
       const roomRefusal = this.#room.refusal(entry, entry.input.length, mustWait ? (checked.command.options.priority ?? 'normal') : null)

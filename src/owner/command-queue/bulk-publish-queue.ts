@@ -39,7 +39,7 @@ export class BulkPublishQueue {
 
   /** Like `CommandQueue.add`, but a line of a bulk request waits for capacity instead of being refused. */
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
-    this.#bulkQueue.refuseOvertaking(checked.key, message)
+    if (!message.patient) this.#bulkQueue.refuseOvertaking(checked.key)
     const mustQueue = message.patient && (!this.#bulkQueue.isEmpty || this.#admission.refusal(message.input.length) !== null)
     if (!mustQueue) return this.#queue.add(checked, message, caller)
     if (this.#bulkQueue.isFull) throw bulkQueueFullError
