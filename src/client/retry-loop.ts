@@ -171,7 +171,10 @@ export class RetryLoop {
       const sentAt = now()
       const watch = isWatched ? detector?.watch(node, this.#healthCheck(node, request)) : undefined
       let reply = await this.#exchange(node, request, endAt - sentAt, limits, watch)
-      if (watch !== undefined) detector?.unwatch(watch)
+      if (watch !== undefined) {
+        watch.hasResponse = reply.status > 0
+        detector?.unwatch(watch)
+      }
       const result = readResult(request, reply)
       if (reply.inFlight === undefined && (result === undefined || reply.status >= 400)) inDoubt ||= mayHaveApplied(reply)
       if (result !== undefined) {

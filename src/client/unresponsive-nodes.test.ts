@@ -1,7 +1,10 @@
 /** Tests the client with nodes that fail their health checks and do not respond to calls, on a fake clock. */
 import { beforeEach, expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
+import { Deadline } from './deadline.ts'
 import { createClient, type Fetch } from './index.ts'
+import type { Node } from './node-selection.ts'
+import { UnresponsiveNodeDetector } from './unresponsive-nodes.ts'
 
 beforeEach(() => {
   vi.useFakeTimers()
@@ -165,4 +168,16 @@ test('a client with a single URL does not resend a request before the attempt ti
   send()
   await advance(14_000)
   expect(attempts).toHaveLength(1)
+})
+
+test('a missing command still counts against its node after its caller has given up', async () => {
+  const detector = new UnresponsiveNodeDetector(() => performance.now())
+  const node = {} as Node
+  const missing = () => Promise.resolve('missing' as const)
+  const [first, second] = [detector.watch(node, missing), detector.watch(node, missing)]
+  second.deadline = new Deadline(Number.POSITIVE_INFINITY, undefined)
+  await advance(900)
+  detector.unwatch(first)
+  await advance(2_400)
+  expect(second.deadline.expiredEarly).toBe(true)
 })

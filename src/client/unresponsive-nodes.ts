@@ -58,6 +58,7 @@ export interface WatchedRequest {
    * when that happened.
    */
   othersResponsive: boolean
+  hasResponse: boolean
 }
 
 class NodeWaits {
@@ -115,7 +116,7 @@ export class UnresponsiveNodeDetector {
    * is expired early because the node is unresponsive.
    */
   watch(node: Node, check?: HealthCheck): WatchedRequest {
-    const request: WatchedRequest = { node, check, deadline: null, othersResponsive: false }
+    const request: WatchedRequest = { node, check, deadline: null, othersResponsive: false, hasResponse: false }
     let waits = this.#waits.get(node)
     if (waits === undefined) {
       waits = new NodeWaits()
@@ -185,8 +186,7 @@ export class UnresponsiveNodeDetector {
       waits.check = null
       // A check may overtake its command, or a refusal that is held back. So a miss fails only if the node has never responded
       // to the request of the previous miss.
-      const { missing, requests } = waits
-      const isLost = missing !== null && (requests.has(missing) || missing.deadline?.expiredEarly === true)
+      const isLost = waits.missing?.hasResponse === false
       waits.hasPassed = result === 'passed' || (result === 'missing' && !isLost)
       if (result === 'missing') waits.missing = oldest
     }
