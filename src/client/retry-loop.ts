@@ -172,7 +172,11 @@ export class RetryLoop {
       const watch = isWatched ? detector?.watch(node, this.#healthCheck(node, request)) : undefined
       let reply = await this.#exchange(node, request, endAt - sentAt, limits, watch)
       if (watch !== undefined) {
-        watch.hasResponse = reply.status > 0
+        const record = ({ status }: Reply): void => {
+          watch.hasResponse = status > 0
+        }
+        record(reply)
+        reply.inFlight?.reply.then(record, () => {})
         detector?.unwatch(watch)
       }
       const result = readResult(request, reply)

@@ -16,6 +16,8 @@ interface Scene {
   readonly nodes?: string
   readonly calls?: number
   readonly timeoutMs?: number
+  /** Replaces `timeoutMs` for the first call. */
+  readonly firstTimeoutMs?: number
   /** `n` counts the commands that have reached any node. */
   readonly command: (node: string, n: number) => Response
   readonly lookup?: (node: string, atMs: number) => Response
@@ -24,18 +26,20 @@ interface Scene {
 const never: Response = [3_600_000, 200]
 
 /** Makes all calls at once, and reports what the nodes saw. The first call goes to the node 'a'. */
-async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, lookup = () => [1, 202] }: Scene) {
+async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, firstTimeoutMs = timeoutMs, command, lookup = () => [1, 202] }: Scene) {
   const random = vi.spyOn(Math, 'random').mockReturnValue(0)
   afterTest(() => random.mockRestore())
   const startedAt = performance.now()
-  const seen = { commands: 0, closed: 0, checks: 0, lastMs: 0 }
+  const seen = { commands: 0, commandsAt: [] as number[], closed: 0, checks: 0, lastMs: 0 }
   const fetch: Fetch = (url, { headers, signal }) =>
     new Promise((resolve) => {
       const { host, pathname, search } = new URL(url)
       const isCommand = pathname.startsWith('/commands/')
       let response: Response = [1, 200]
-      if (isCommand) response = command(host, seen.commands++)
-      else {
+      if (isCommand) {
+        seen.commandsAt.push(performance.now() - startedAt)
+        response = command(host, seen.commands++)
+      } else {
         if (search === '?probe') seen.checks += 1
         response = lookup(host, performance.now() - startedAt)
       }
@@ -58,7 +62,7 @@ async function run({ nodes = 'ab', calls = 1, timeoutMs = 30_000, command, looku
     ends.add(String(code ?? status))
     seen.lastMs = performance.now() - startedAt
   }
-  for (let n = 0; n < calls; n++) client.do.it({}, { id: 'id' }).then(end, end)
+  for (let n = 0; n < calls; n++) client.do.it({}, { id: 'id', timeoutMs: n === 0 ? firstTimeoutMs : timeoutMs }).then(end, end)
   await vi.advanceTimersByTimeAsync(timeoutMs + 100)
   return { ...seen, ends: [...ends] }
 }
@@ -167,4 +171,14 @@ test('a node that has passed its check is checked again soon while another node 
   const seen = await run({ calls: 20, command: (node, n) => (node === 'a' ? never : [n < 20 ? n * 45 : 1, 200]), lookup })
   expect(seen.ends).toEqual(['committed'])
   expect(seen.lastMs).toBeLessThan(1_300)
+})
+
+test('a refusal that arrives after its attempt has timed out does not count against the next command', async () => {
+  const seen = await run({
+    calls: 3,
+    firstTimeoutMs: 3_000,
+    command: (node, n) => (n === 0 ? [2_600, 429, 'rate-limited'] : node === 'a' ? [5_000, 200] : never),
+    lookup: (node) => (node === 'a' ? [1, 404, 'outcome-missing'] : [1, 202]),
+  })
+  expect(seen.commandsAt.filter((ms) => ms > 3_000 && ms < 5_000)).toEqual([])
 })
