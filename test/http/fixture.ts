@@ -13,7 +13,7 @@ import { serve } from './path-selection.ts'
 const stockSchema = `create table if not exists stock (sku text primary key, left integer not null check (left >= 0));
 create table if not exists sale (sku text not null, id text not null, number integer not null, primary key (sku, id));`
 
-type ShopOptions = AppOptions & { readonly gates?: Gates; readonly rates?: Rates; readonly identify?: IdentifyOptions }
+export type ShopOptions = AppOptions & { readonly gates?: Gates; readonly rates?: Rates; readonly identify?: IdentifyOptions }
 
 export function shop(options: ShopOptions): App {
   const { gates = new Gates(), ...limits } = options

@@ -7,7 +7,7 @@ import { RefusalPacer } from '../../src/edge/admission/refusal-pacer.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
-import { type TestResponse, blockEcho, call, post, shop, startShop } from './fixture.ts'
+import { type ShopOptions, type TestResponse, blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { type RawClient, rawClient } from './raw.ts'
 import { serve } from './path-selection.ts'
 import { withLink, withMembers } from './wrapped-app.ts'
@@ -72,8 +72,8 @@ describe('an outcome', () => {
 
 describe('a probe', () => {
   /** The node's clock moves only when the test moves it. */
-  async function startProbed(wrap = (app: App): App => app) {
-    const app = shop({ dataDir: temporaryFolder() })
+  async function startProbed(wrap = (app: App): App => app, options: ShopOptions = {}) {
+    const app = shop({ dataDir: temporaryFolder(), ...options })
     const server = await serve(wrap(app), { port: 0, logLevel: 'silent', statusTimeoutMs: 30_000 })
     afterTest(() => server.close())
     const now = Math.ceil(performance.now())
@@ -82,7 +82,7 @@ describe('a probe', () => {
     const order = () => post(`${server.url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })
     const lookUp = (rest: string) => call(`${server.url}/outcomes/echo.any/${rest}`)
     const probe = (id = 'k1') => lookUp(`${id}?probe`)
-    return { order, lookUp, probe, fallSilent: () => clock.mockReturnValue(now + 250) }
+    return { url: server.url, order, lookUp, probe, fallSilent: () => clock.mockReturnValue(now + 250) }
   }
 
   test('passes without a lookup while the node serves commands', async () => {
@@ -104,6 +104,19 @@ describe('a probe', () => {
     const [probePacer, otherPacer] = delayMs.mock.contexts
     expect(delayMs).toHaveBeenCalledTimes(2)
     expect(probePacer).not.toBe(otherPacer)
+  })
+
+  test('tells a caller without an identity neither that the node is busy nor that it is unready', async () => {
+    const { url, probe, fallSilent } = await startProbed(
+      (app) => withMembers(app, { status: async () => ({ ...(await app.status()), reason: 'secret' }) }),
+      { identify: { headers: ['authorization'], check: ({ headers }) => (headers.authorization === 'ann' ? { tenant: 'ann' } : null) } },
+    )
+    const headers = { authorization: 'ann' }
+    await post(`${url}/commands/echo.any`, 1, { ...headers, 'idempotency-key': 'k1' })
+    const statuses = async () => [(await probe()).status, (await call(`${url}/outcomes/echo.any/k1?probe`, { headers })).status]
+    expect(await statuses()).toEqual([401, 204])
+    fallSilent()
+    expect(await statuses()).toEqual([401, 503])
   })
 
   test('fails on a node that is not ready only once it serves no commands, and does not reveal the reason', async () => {

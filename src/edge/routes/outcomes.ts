@@ -2,7 +2,7 @@
  * Handles GET /outcomes/:command/:id?routingValue=…. Responds with the stored outcome, or reports that the command is still pending.
  *
  * With `?probe`, the request is a *probe*: a client whose commands get no response asks whether it should keep waiting at
- * this node. A late response makes the client resend its commands, so only a flood of probes delays a probe.
+ * this node. A late response makes the client resend its commands, so refusals of probes are paced apart from all others.
  */
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
@@ -41,13 +41,13 @@ export function getOutcome(edge: Edge) {
     const routingValue = textOf(request.query, 'routingValue')
     reply.header('cache-control', 'no-store').header('vary', 'accept')
     const isProbe = request.query['probe'] !== undefined
-    if (isProbe && performance.now() - edge.servedAt < servingMs) return reply.code(204).send()
     const asEvents = !isProbe && wantsEvents(request)
     try {
-      // A former owner that is cut off from home still reports its commands as pending.
-      if (isProbe && (await whyNotReady(edge)) !== null) throw new HeadraceError('not-ready')
       const { tenant } = await edge.identities.identify(request)
       refuseNamedTenant(headers['headrace-tenant'], edge.link)
+      if (isProbe && performance.now() - edge.servedAt < servingMs) return await reply.code(204).send()
+      // A former owner that is cut off from home still reports its commands as pending.
+      if (isProbe && (await whyNotReady(edge)) !== null) throw new HeadraceError('not-ready')
       const address = { command, tenant, id, routingValue }
       const outcome = await edge.link.outcome(address)
       if (outcome.state === 'unknown') throw missingOutcomeError(address)
