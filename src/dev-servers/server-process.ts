@@ -15,7 +15,7 @@ import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from '../std/net/free-port.ts'
-import { descendants, sendSignal, suspend } from './signals.ts'
+import { descendants, signalIfRunning, suspend } from './signals.ts'
 import { cancelKillAtExit, removeAtExit, killAtExit } from './reaper.ts'
 
 const startTimeoutMs = 30_000
@@ -180,7 +180,7 @@ class ServerProcess implements Server {
     const child = this.#child
     if (child?.pid === undefined) return
     const pids = signal === 'SIGKILL' ? [child.pid, ...descendants(child.pid)] : [child.pid]
-    for (const pid of pids) sendSignal(pid, signal)
+    for (const pid of pids) signalIfRunning(pid, signal)
     const timeoutMs = this.#spec.stopTimeoutMs ?? stopTimeoutMs
     await withTimeout(this.#exited, timeoutMs, () => `${this.#spec.name} did not end within ${timeoutMs} ms of ${signal}:\n${this.#output}`)
     cancelKillAtExit(child.pid)
@@ -194,8 +194,8 @@ class ServerProcess implements Server {
   }
 
   resume(): void {
-    for (const pid of descendants(this.pid)) sendSignal(pid, 'SIGCONT')
-    sendSignal(this.pid, 'SIGCONT')
+    for (const pid of descendants(this.pid)) signalIfRunning(pid, 'SIGCONT')
+    signalIfRunning(this.pid, 'SIGCONT')
   }
 
   async restart(options: { readonly hard?: boolean; readonly empty?: boolean } = {}): Promise<void> {

@@ -6,7 +6,7 @@ const suspendMsMax = 10_000
 /** Running, sleeping, and waiting for a disk. */
 const runningStates: ReadonlySet<unknown> = new Set(['R', 'S', 'D'])
 
-export function sendSignal(pid: number, signal: NodeJS.Signals): void {
+export function signalIfRunning(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal)
   } catch (error) {
@@ -19,7 +19,7 @@ export function sendSignal(pid: number, signal: NodeJS.Signals): void {
  * thread is scheduled, the other threads still serve requests.
  */
 export function suspend(pids: readonly number[]): void {
-  for (const pid of pids) sendSignal(pid, 'SIGSTOP')
+  for (const pid of pids) signalIfRunning(pid, 'SIGSTOP')
   const deadline = performance.now() + suspendMsMax
   for (const pid of pids) {
     while (hasRunningThread(pid)) {

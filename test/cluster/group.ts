@@ -13,6 +13,7 @@ import { fileURLToPath } from 'node:url'
 import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
 import { startMariadb, startPostgres, type Server } from '../../src/dev-servers/test-support/servers.ts'
+import { signalIfRunning } from '../../src/dev-servers/signals.ts'
 import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
 import { headrace, type Node, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { type Engine, preparedIn, readServer } from '../crash/servers.ts'
@@ -289,12 +290,4 @@ export function groupForTest(options: GroupOptions = {}): Promise<Group> {
 /** Stops a group, even if the test has timed out during the start. A start that fails has stopped its group already. */
 export async function stopGroup(starting: Promise<Group> | undefined): Promise<void> {
   await (await starting?.catch(() => undefined))?.stop()
-}
-
-export function signalIfRunning(pid: number, signal: NodeJS.Signals): void {
-  try {
-    process.kill(pid, signal)
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
-  }
 }

@@ -8,6 +8,7 @@ import { pause } from '../../src/std/async/backoff.ts'
 import { logCrashPointNames } from '../../src/std/crash-point.ts'
 import { createRandom } from '../../src/std/random.ts'
 import { PlainProducer } from '../../src/dev-servers/kafka-producer.ts'
+import { signalIfRunning } from '../../src/dev-servers/signals.ts'
 import { testSeed } from '../../src/testing/random-seed.ts'
 import { type Server, serverMissing, startKafkaCluster } from '../../src/dev-servers/test-support/servers.ts'
 import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headrace.ts'
@@ -30,14 +31,8 @@ async function node(scene: KafkaFixture, more: Readonly<Record<string, string>> 
 function signal({ child }: Node, name: NodeJS.Signals): void {
   if (child.exitCode !== null || child.signalCode !== null) return
   const children = readFileSync(`/proc/${child.pid}/task/${child.pid}/children`, 'utf8').split(' ').filter(Boolean)
-  for (const pid of [child.pid, ...children]) {
-    try {
-      process.kill(Number(pid), name)
-    } catch (error) {
-      // A child exits by itself when its parent is killed.
-      if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
-    }
-  }
+  // A child exits by itself when its parent is killed.
+  for (const pid of [child.pid, ...children]) signalIfRunning(Number(pid), name)
 }
 
 async function expectWhole(scene: KafkaFixture, count: number): Promise<void> {

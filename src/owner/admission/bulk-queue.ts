@@ -2,6 +2,7 @@
  * Queues the lines (commands) of bulk requests until the owner has capacity for them. Lines are admitted in their order
  * of arrival, so that lines with the same key keep their order.
  */
+import { adjustCount } from '../../std/collections/adjust-count.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
@@ -87,10 +88,4 @@ export class BulkQueue<Line extends QueuedLine> {
     adjustCount(this.#countById, entry.id, change)
     adjustCount(this.#countByKey, entry.key, change)
   }
-}
-
-function adjustCount(counts: Map<string, number>, name: string, change: 1 | -1): void {
-  const count = (counts.get(name) ?? 0) + change
-  if (count === 0) counts.delete(name)
-  else counts.set(name, count)
 }

@@ -3,6 +3,7 @@
  * These messages are retried in order, while the messages of other keys proceed.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
+import { adjustCount } from '../../std/collections/adjust-count.ts'
 import { Deque } from '../../std/collections/deque.ts'
 
 interface DeferrableMessage {
@@ -88,10 +89,7 @@ export class DeferredMessages<Message extends DeferrableMessage> {
   #updateCounts(message: Message, delta: 1 | -1): void {
     this.bytes += delta * bytesOf(message)
     const id = this.#context.idOf?.(message)
-    if (id === undefined) return
-    const count = (this.#countById.get(id) ?? 0) + delta
-    if (count === 0) this.#countById.delete(id)
-    else this.#countById.set(id, count)
+    if (id !== undefined) adjustCount(this.#countById, id, delta)
   }
 }
 
