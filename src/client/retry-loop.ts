@@ -104,7 +104,7 @@ const probeMsMax = 3_000
 const concurrentAttemptsMax = 3
 /** An attempt is extended in steps of this length, so that a node that dies meanwhile is noticed. */
 const extensionMs = 500
-/** An extended attempt leaves the rest of the remaining time for another attempt. */
+/** An extended attempt may use this fraction of the remaining time, so that another attempt is still possible. */
 const extendedShareMax = 0.75
 const pauseMsMin = 20
 const pauseMsMax = 1_000

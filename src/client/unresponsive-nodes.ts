@@ -24,7 +24,7 @@ export const waitingMsMax = 10_000
 /** A health check counts as failed while its response is later than this. A full listen backlog delays it by a second. */
 const checkMsMax = 1_500
 const checkIntervalMs = 2_500
-/** Replaces both times while another node is serving requests, and is therefore the better choice. */
+/** Replaces `checkMsMax` and `checkIntervalMs` while another node is serving requests, because that node is then the better choice. */
 const checkMsMaxBesideOthers = 500
 /** Nodes that became unresponsive for the same reason are expected to recover within this many milliseconds of each other. */
 const recoverySpreadMs = 100
@@ -58,6 +58,7 @@ export interface WatchedRequest {
    * when that happened.
    */
   othersResponsive: boolean
+  /** True if the node has responded with any status, even after the request's deadline. */
   hasResponse: boolean
 }
 
@@ -82,7 +83,7 @@ class NodeWaits {
   /** When the last health check was sent, as a duration of the node's silence. Null if this silence has had no check. */
   checkedAtMs: number | null = null
   hasPassed: boolean | null = null
-  /** The request whose command the node did not know at the last check that missed one. */
+  /** The request of the latest health check whose result was 'missing'. */
   missing: WatchedRequest | null = null
 
   /** Forgets the previous silence, and its health check. */
@@ -184,8 +185,8 @@ export class UnresponsiveNodeDetector {
     const record = (result: CheckResult): void => {
       if (waits.check !== check) return
       waits.check = null
-      // A check may overtake its command, or a refusal that is held back. So a miss fails only if the node has never responded
-      // to the request of the previous miss.
+      // A command is also missing if the check has overtaken it, or if it was refused and the refusal is held back. So the
+      // node fails only if a command was missing before, and the node has still not responded to that command.
       const isLost = waits.missing?.hasResponse === false
       waits.hasPassed = result === 'passed' || (result === 'missing' && !isLost)
       if (result === 'missing') waits.missing = oldest

@@ -27,7 +27,7 @@ export class AdmissionControl {
   inHome: number
   bytesInHome: number
   parked: number
-  /** Estimated for the commands that an earlier owner has parked. */
+  /** Home does not report this size, so commands that an earlier owner has parked count with the mean size of all stored commands. */
   #parkedBytes: number
   /** The approximate number of commands in the command queue that have not yet been delivered to the owner. */
   inQueue = 0

@@ -81,7 +81,7 @@ class TrimmedMean {
     this.#addedAt = performance.now()
   }
 
-  /** The remaining sample keeps a stall in the next batch from deciding alone. */
+  /** Unlike `clear`, this leaves a sample, so that a stall in the next batch does not become the whole estimate. */
   keepFastest(): void {
     if (this.#samples.length < 2) return
     this.#samples.splice(0, samplesMax, Math.min(...this.#samples))

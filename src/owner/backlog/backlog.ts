@@ -66,7 +66,7 @@ export function nextAppend(commands: readonly Command[], bytesMax: number): read
 export class Backlog {
   readonly admission: AdmissionControl
   readonly callers: Callers
-  /** Called for a request that leaves the waiting room without being accepted, unless an earlier copy may be applied. */
+  /** Called for a request that leaves the waiting room without being accepted, unless it was resent after a change of owner. */
   onDropped: (entry: Entry) => void = () => {}
   readonly #limits: Limits
   readonly #commands: ReadonlyMap<string, AnyCommand>
