@@ -19,6 +19,7 @@ import { configDefaults, defineConfig } from 'vitest/config'
 import { BaseSequencer, DefaultReporter, parseCLI, type TestModule, type TestSpecification } from 'vitest/node'
 import { SummaryReporter } from './scripts/summary-reporter.ts'
 import { ciCases, ciPatternOf } from './test/ci-cases.ts'
+import { drizzle1 } from './test/support/drizzle-1.ts'
 
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
@@ -80,6 +81,7 @@ class FailuresOnly extends DefaultReporter {
 
 export default defineConfig({
   resolve: { alias },
+  plugins: [drizzle1],
   test: {
     include: tier === 'ci' ? [anywhere('.ci.test.ts'), ...ciCases.map(({ file }) => file).filter(isLong)] : [anywhere('.test.ts')],
     exclude: [...configDefaults.exclude, ...(tier === 'quick' ? ['**/*.{ci,long}.test.ts'] : [])],
