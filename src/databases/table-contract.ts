@@ -75,8 +75,8 @@ export interface ForeignKey {
   readonly columns: readonly string[]
   /** The referenced columns of the parent table, or null for the parent's primary key. */
   readonly parentColumns: readonly string[] | null
-  /** The identity of the parent table, if the parent's updates cascade. Set only with `hidesChildTables`. */
-  readonly updatedBy?: string
+  /** Whether the parent's deletes and updates cascade through this key. Set only with `hidesChildTables`. */
+  readonly actions?: { readonly parentIdentity: string; readonly onDelete: boolean; readonly onUpdate: boolean }
 }
 
 /** A column default that reads the clock. See `sql/time-defaults.ts`. */
@@ -126,10 +126,10 @@ export interface TableSchema {
    */
   readonly sideEffects: string | null
   /**
-   * The table's role in cascading foreign keys. 'parent' means that deleting a row or changing a unique value in this
-   * table may change other rows. 'child' means that such a write to any table may change this table.
+   * The writes that a foreign key carries on to the rows that reference this table: deletes, and updates of the listed
+   * columns. Null if there are none, and with `hidesChildTables`.
    */
-  readonly cascades: 'parent' | 'child' | null
+  readonly cascades: { readonly onDelete: boolean; readonly onUpdateOf: readonly string[] } | null
   /**
    * Set if a write may be checked only at the commit. 'keys' stands for foreign keys from or to the table, and for
    * unique and exclusion constraints. 'triggers' stands for constraint triggers, which may check anything, and for

@@ -8,6 +8,7 @@ import { accept, reject, table } from '../../src/index.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 import { describeCatalogFacts } from './catalog-facts.ts'
 import { describeKeyOrder } from './key-order.ts'
+import { describeOrdinarySchemas } from './ordinary-schemas.ts'
 import { byEngine, trigger } from './schemas.ts'
 
 interface EdgeCase {
@@ -239,6 +240,7 @@ async function start(engine: Engine, statements: readonly string[]) {
 export function describeEdgeCases(engine: Engine): void {
   describeCatalogFacts(engine)
   describeKeyOrder(engine)
+  describeOrdinarySchemas(engine)
 
   describe('a batch', () => {
     it.each(Object.entries(casesOn(engine)))('%s', async (_, { statements, steps, outcomes, values }) => {

@@ -317,6 +317,22 @@ export const schemas = {
       },
     }
   },
+
+  'writes beside cascades': () => ({
+    statements: [
+      'create table person (id integer primary key, mail integer unique, code integer unique, n integer default 0)',
+      `create table lot (id integer primary key, leader integer, n integer default 0,
+        foreign key (leader) references person (id) on delete restrict on update cascade)`,
+      `create table bid (id integer primary key, lot integer, code integer, n integer unique,
+        foreign key (lot) references lot (id) on delete cascade on update cascade,
+        foreign key (code) references person (code) on delete restrict on update cascade)`,
+    ],
+    tables: {
+      person: { key: ['id'], values: { id: ids, mail: [...ids, null], code: ids, n: small }, amounts: { mail: [1, -1], code: [1] } },
+      lot: { key: ['id'], values: { id: ids, leader: [...ids, null], n: small }, amounts: { leader: [1, -1], n: [1] } },
+      bid: { key: ['id'], values: { id: ids, lot: [...ids, null], code: [1, 2, null], n: [...small, null] }, amounts: counted },
+    },
+  }),
 } satisfies Record<string, (engine: Engine) => Schema>
 
 export type SchemaName = keyof typeof schemas

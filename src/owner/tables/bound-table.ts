@@ -2,6 +2,7 @@
 import type { Database } from '../../databases/contract.ts'
 import type { TableCatalog, TableSchema } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { Change } from './cascades.ts'
 import type { InsertTimes } from './insert-times.ts'
 
 export interface BoundTable {
@@ -29,13 +30,8 @@ export interface BoundTable {
    * resulting fallback. Null if there are no such side effects.
    */
   anyWriteFallback: Fallback | null
-  /**
-   * Set if deleting a row, or changing a unique or foreign key column, may have side effects on any row of any table.
-   * The value is the reason for the resulting fallback. Null if there are no such side effects.
-   */
-  relatedWriteFallback: Fallback | null
-  /** The same for a change of any other indexed column. See `TableCatalog.hidesChildTables`. */
-  indexWriteFallback: Fallback | null
+  /** Returns true if the change needs a fallback, because it cascades. */
+  cascades: (change: Change) => boolean
   /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
   readonly links: ForeignKeyLink[]
   /** The columns whose default advances a sequence that another of these tables uses too. */

@@ -5,13 +5,14 @@
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
-import { type ColumnSchema, type ForeignKey, type Predicted, type TableSchema, unknown } from '../../databases/table-contract.ts'
+import { type ColumnSchema, type Predicted, type TableSchema, unknown } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
+import { cascadesFrom, cascadesInto } from './cascades.ts'
 import type { InsertTimes } from './insert-times.ts'
 import { markIfSpanning, preparedWaitOf } from './locks-across-databases.ts'
 import type { DeclaredTable, TableSchemas } from './schemas.ts'
@@ -44,7 +45,7 @@ export class BoundTables {
     this.hasGuardedTimes = tables.some(({ schema }) => schema.timeDefaults?.[0]?.isGuarded === true)
     this.triggerMayTakeId =
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
-      tables.some(({ schema, relatedWriteFallback }) => (schema.sideEffects ?? relatedWriteFallback) !== null)
+      tables.some(({ schema }) => (schema.sideEffects ?? schema.cascades) !== null)
     this.unbatchedFallback = unbatchedFallbackOf(tables)
     this.awaitPrepared = preparedWaitOf(tables)
     this.#tables = tables
@@ -130,8 +131,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
   const bound = new Map<DeclaredTable, BoundTable>()
   for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
     const tables: BoundTable[] = []
-    const hasCascadeChild = ofDatabase.some(({ schema }) => schema.cascades === 'child')
-    const openToCascades = ofDatabase.filter(({ schema }) => schema.foreignKeys.some((key) => mayCascadeFromIndex(key, ofDatabase)))
+    const schemas = ofDatabase.map(({ schema }) => schema)
     const withPolicy = ofDatabase.find(
       ({ schema, declared }) => schema.readsOtherRows === true && declared.options.triggersSet === undefined,
     )
@@ -147,15 +147,12 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
       const byKey = groupBy(ofTable, (each) => `${locks(each)} ${keyOf(each)}`)
       for (const same of byKey.values()) {
         const table = boundTable(same, keyOf(same[0]), locks(same[0]))
-        const { name, cascades } = table.schema
+        const { name } = table.schema
         if (byKey.size > 1 || ofDatabase.some(({ schema }) => sharesRows(schema, table.schema)))
           table.anyWriteFallback ??= { reason: 'two-keys', table: name, detail: null }
         if (withPolicy !== undefined)
           table.anyWriteFallback ??= { reason: 'side-effects', table: withPolicy.schema.name, detail: 'has a policy that reads other rows' }
-        if (cascades === 'parent' || hasCascadeChild) table.relatedWriteFallback = { reason: 'cascade', table: name, detail: null }
-        // A cascade cannot update the table in which it began.
-        if (openToCascades.some(({ schema }) => schema.identity !== table.schema.identity))
-          table.indexWriteFallback = table.relatedWriteFallback
+        if (table.catalog.hidesChildTables === true) table.cascades = (change) => cascadesInto(schemas, table.schema, change)
         tables.push(table)
         for (const { declared } of same) bound.set(declared, table)
       }
@@ -165,11 +162,6 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
   }
   return bound
 }
-
-/** Returns false if no update cascades through the foreign key, or only a change of a declared table's unique or foreign key. */
-const mayCascadeFromIndex = ({ updatedBy, parentColumns }: ForeignKey, described: readonly DescribedTable[]): boolean =>
-  updatedBy !== undefined &&
-  !described.some(({ schema }) => schema.identity === updatedBy && parentColumns?.every((name) => schema.columns.get(name)?.isRelated))
 
 const sharesRows = (a: TableSchema, b: TableSchema): boolean =>
   a.descendants?.includes(b.identity) === true || b.descendants?.includes(a.identity) === true
@@ -204,8 +196,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     spansDatabases: false,
     computed,
     anyWriteFallback,
-    relatedWriteFallback: null,
-    indexWriteFallback: null,
+    cascades: (change) => cascadesFrom(schema, change),
     links: [],
     sharedSequenceColumns: [],
     idSource: null,

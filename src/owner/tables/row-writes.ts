@@ -98,10 +98,10 @@ function newShape(
   // The catalog counts the key of a generated column for its source columns. Any column may be the source of a trigger.
   const setByTriggers = table.computed.map((name) => schema.columns.get(name) as ColumnSchema).filter(({ isComputed }) => !isComputed)
   const changed = method === 'insert' ? [] : [...set, ...added, ...setByTriggers]
-  const changesKey = method === 'delete' || changed.some((column) => column.isRelated)
-  const isRelated = changesKey || changed.some((column) => column.isIndexed)
-  const sideEffectFallback =
-    table.anyWriteFallback ?? (changesKey ? table.relatedWriteFallback : isRelated ? table.indexWriteFallback : null)
+  const isRelated = method === 'delete' || changed.some((column) => column.isRelated || column.isIndexed)
+  const cascades = isRelated && table.cascades(method === 'delete' ? method : changed)
+  const sideEffectFallback: Fallback | null =
+    table.anyWriteFallback ?? (cascades ? { reason: 'cascade', table: schema.name, detail: null } : null)
   const isMergeable =
     method !== 'insert' &&
     !isRelated &&

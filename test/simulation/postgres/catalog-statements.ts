@@ -39,7 +39,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     foreignKeys: [],
     upsertMayLock: true,
     isLockable: true,
-    cascades: false,
+    cascades: null,
     deferred: null,
     changesSettings: false,
     readHasEffects: null,

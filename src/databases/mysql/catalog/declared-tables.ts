@@ -121,7 +121,7 @@ export const tableCatalog: TableCatalog = {
       uniqueKeys: uniqueKeysOf(lines),
       foreignKeys,
       sideEffects: sideEffectsOf(table),
-      cascades: foreignKeyLines.some((line) => / ON (DELETE|UPDATE) (CASCADE|SET)/.test(line)) ? 'child' : null,
+      cascades: null,
       timeDefaults: guardedByChecks(
         timeDefaults.some(({ column }) => needsPlainDefault.includes(column)) ? [] : timeDefaults,
         checks,
@@ -177,7 +177,8 @@ function foreignKeyOf(line: string, schemaName: string): ForeignKey {
   const [, columns, parent, parentColumns] = /FOREIGN KEY \((.*?`)\) REFERENCES (.*?`) \((.*?`)\)/.exec(line) ?? []
   const path = [schemaName, ...namesIn(parent)].slice(-2)
   const key = { parent: path.at(-1)?.toLowerCase() ?? '', columns: namesIn(columns), parentColumns: namesIn(parentColumns) }
-  return / ON UPDATE (CASCADE|SET)/.test(line) ? { ...key, updatedBy: path.join('.') } : key
+  const [onDelete, onUpdate] = [/ ON DELETE (CASCADE|SET)/.test(line), / ON UPDATE (CASCADE|SET)/.test(line)]
+  return { ...key, actions: { parentIdentity: path.join('.'), onDelete, onUpdate } }
 }
 
 function sideEffectsOf({ has_triggers, kind }: Row): string | null {

@@ -10,7 +10,7 @@ import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
 import { awaitPreparedSql } from './prepared-writers.ts'
 import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
-import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
+import { type ForeignKey, type TableCatalog, type TableSchema, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
 import { changesSettingsSql, readHasEffectsSql, rowUsersSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
@@ -160,7 +160,10 @@ const describeQuery = (
       and exists (select from pg_index where indrelid = t.oid and indisprimary and indimmediate)
       and not exists (select from pg_publication_rel r where prrelid = t.oid and coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') is not null)),
   'isLockable', has_any_column_privilege(t.oid, 'update'),
-  'cascades', exists (select from pg_constraint where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r'))),
+  'cascades', (select json_build_object('onDelete', bool_or(confdeltype not in ('a', 'r')),
+      'onUpdateOf', coalesce(array_agg(distinct attname) filter (where confupdtype not in ('a', 'r')), '{}'))
+    from pg_constraint join pg_attribute on attrelid = confrelid and attnum = any(confkey)
+    where confrelid = any(oids) and (confdeltype not in ('a', 'r') or confupdtype not in ('a', 'r')) having count(*) > 0),
   'deferred', case when exists (select from pg_trigger where tginitdeferred)
       and (${writesOtherRows} or ${triggerMayQuery} or exists (select from pg_trigger where tgrelid = any(oids) and ${isOwnTrigger}) and ${hasHiddenCall}) then 'triggers'
     else (select max(case contype when 't' then 'triggers' else 'keys' end) from pg_constraint
@@ -225,7 +228,7 @@ interface TableDescription {
   readonly foreignKeys: readonly ForeignKey[]
   readonly upsertMayLock: boolean
   readonly isLockable: boolean
-  readonly cascades: boolean
+  readonly cascades: TableSchema['cascades']
   readonly deferred: 'keys' | 'triggers' | null
   readonly sideEffects: string | null
 }
@@ -246,7 +249,7 @@ export const tableCatalog: TableCatalog = {
     return {
       name,
       identity,
-      version: sideEffects !== null || cascades ? version + table.triggersVersion : version,
+      version: sideEffects !== null || cascades !== null ? version + table.triggersVersion : version,
       descendants,
       changesSettings: table.changesSettings === true,
       readHasEffects: table.readHasEffects === true,
@@ -275,7 +278,7 @@ export const tableCatalog: TableCatalog = {
       upsertMayLock: table.upsertMayLock,
       isLockable: table.isLockable,
       deferred,
-      cascades: cascades ? 'parent' : null,
+      cascades,
       timeDefaults: timeDefaultsOf(columns, checks, /triggers|view/.test(sideEffects ?? '') || table.rewritesWrites),
       hasTransactionClock: true,
       sequences: new Map(columns.flatMap((column) => (column.sequence === null ? [] : [[column.name, column.sequence]]))),

@@ -9,7 +9,7 @@ import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import * as types from '../../sql/value-types.ts'
-import type { TableCatalog, ValueType } from '../../table-contract.ts'
+import type { TableCatalog, TableSchema, ValueType } from '../../table-contract.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 export const tableCatalog: TableCatalog = {
@@ -22,9 +22,11 @@ export const tableCatalog: TableCatalog = {
         from pragma_index_list(${name}) list, pragma_index_xinfo(list.name) part where list."unique" and part.key group by list.name`,
       database.sql`select lower("table") as parent, json_group_array("from") as own, json_group_array("to") as theirs
         from pragma_foreign_key_list(${name}) group by id`,
-      database.sql`select 1 from sqlite_master, pragma_foreign_key_list(sqlite_master.name) link
-        where type = 'table' and link."table" = ${name} collate nocase
-          and (on_delete not in ('NO ACTION', 'RESTRICT') or on_update not in ('NO ACTION', 'RESTRICT'))`,
+      database.sql`select part.name, on_delete not in ('NO ACTION', 'RESTRICT') as deletes,
+          on_update not in ('NO ACTION', 'RESTRICT') as updates
+        from sqlite_master, pragma_foreign_key_list(sqlite_master.name) link, pragma_table_xinfo(${name}) part
+        where sqlite_master.type = 'table' and link."table" = ${name} collate nocase
+          and coalesce(link."to" = part.name collate nocase, part.pk > 0) and (deletes or updates)`,
       database.sql`select distinct ${name} collate nocase in (t.name, link."table") as is_own
         from sqlite_master as t, pragma_foreign_key_list(t.name) link where type = 'table' and sql like '%initially%deferred%'`,
     ])
@@ -82,7 +84,7 @@ export const tableCatalog: TableCatalog = {
       uniqueKeys: [...(isRowid ? [primaryKey] : []), ...keys.map(({ parts }) => parts.map(([column]) => String(column)))],
       foreignKeys,
       sideEffects: sideEffectsOf(objects, create, definitions),
-      cascades: cascading.length > 0 ? 'parent' : null,
+      cascades: cascadesOf(cascading),
       deferred:
         deferred.length > 0 && sqlOf('trigger').length > 0 ? 'triggers' : deferred.some(({ is_own }) => is_own === 1) ? 'keys' : null,
       timeDefaults: guardedByChecks(
@@ -123,6 +125,12 @@ const raiseIgnore = new RegExp(String.raw`\braise${spaceOrComments}\(${spaceOrCo
 const isPlainTable = (create: string): boolean => /^create\s+table/i.test(create)
 
 const resolvesConflicts = (definitions: readonly Definition[]): boolean => definitions.some(({ outer }) => /\bon\s+conflict\b/i.test(outer))
+
+function cascadesOf(referenced: readonly Row[]): TableSchema['cascades'] {
+  if (referenced.length === 0) return null
+  const onUpdateOf = referenced.filter((column) => column['updates'] === 1).map((column) => String(column['name']))
+  return { onDelete: referenced.some((column) => column['deletes'] === 1), onUpdateOf }
+}
 
 function sideEffectsOf(objects: readonly Row[], create: string, definitions: readonly Definition[]): string | null {
   if (objects.some(({ type }) => type === 'trigger')) return 'has triggers'
