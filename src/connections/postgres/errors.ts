@@ -263,7 +263,7 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
   if (code === '22P02' && (statement?.startsWith(versionCheck) === true || isDefinitionChange(error, statement)))
     return make('sql-conflict', 'has a table whose definition has changed.')
   if (code === '22P02' && statement?.includes(rowChanged) === true && errorMessage(error).includes(rowChanged))
-    return make('row-locked', 'has a row that another transaction removed while a command needed it.')
+    return make('row-locked', 'has a row that another transaction removed or changed while a command needed it.')
   switch (code) {
     case '40001':
     case '40P01':

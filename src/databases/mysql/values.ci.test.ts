@@ -7,6 +7,7 @@ import { accept, table } from '../../index.ts'
 import { codeOf } from '../../testing/assertions.ts'
 import type { Database, Row } from '../contract.ts'
 import { rowOrderConformance } from '../test-support/row-order-conformance.ts'
+import { selectionConformance } from '../test-support/selection-conformance.ts'
 import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
 
 const missing = serverMissing('mariadb')
@@ -17,6 +18,7 @@ const counting = 'create trigger counting before update on account for each row 
 describe.skipIf(missing !== null)(`values on MariaDB${skipSuffix(missing)}`, () => {
   valueConformance('mariadb')
   rowOrderConformance('mariadb')
+  selectionConformance('mariadb')
 
   it('reads a day that does not exist as text, and refuses a Date that the column cannot store', async () => {
     const { committed, refusal, runExternal } = await open('create table sale (id integer primary key, at datetime)')

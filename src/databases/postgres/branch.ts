@@ -19,7 +19,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { databaseOf } from '../sql/database-method-calls.ts'
-import type { MethodCall, SqlCall } from '../sql/method-call.ts'
+import { isRead, type MethodCall, type SqlCall } from '../sql/method-call.ts'
 import { recoverInSavepoint } from '../sql/orm-statements.ts'
 import { scopedClient, postgresMethods } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
@@ -61,7 +61,7 @@ import {
 } from './session-settings.ts'
 import type { Connections } from './connections.ts'
 import { PipelinedCalls } from './pipelined-calls.ts'
-import { isLockingRead, type DatabaseMethods } from './methods/database-methods.ts'
+import { columnsOfCall, isLockingRead, type DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
 
 /** How long ROLLBACK may take, in milliseconds. After that time the connection is closed, which also rolls the transaction back. */
@@ -535,14 +535,13 @@ export class PostgresBranch implements Branch {
     if (call.method === 'sql') return this.#runSql(call)
     const { table } = call
     return this.#send(
-      call.method !== 'selectIn' && call.method !== 'selectKeys',
+      !isRead(call),
       async () => {
         if (this.#resolving !== null) await this.#resolving
         // Under another search path, the name may mean a table with other defaults.
         const sent = this.#scope.hasOtherPath && !table.includes('.') ? withPlainTimes(call) : call
-        const columns = 'rows' in sent ? Object.keys(sent.rows[0] ?? {}) : [sent.column]
         const name = this.#methods.names.table(table)
-        const types = await this.#currentCatalog.get(name, columns, this.#connection, this.#deadlineMs)
+        const types = await this.#currentCatalog.get(name, columnsOfCall(sent), this.#connection, this.#deadlineMs)
         if (types.isView && isLockingRead(call) && !(await locksRowsOf(name, this.#connection, this.#deadlineMs)))
           throw unlockedViewError(table, this.participant)
         return this.#methods.statement(sent, types)

@@ -18,7 +18,7 @@ import type { MethodCall } from '../sql/method-call.ts'
 import type { TableMetadataCache } from './catalog/table-metadata.ts'
 import type { Connections } from './connections.ts'
 import { transactionSettings } from './session-settings.ts'
-import type { DatabaseMethods } from './methods/database-methods.ts'
+import { columnsOfCall, type DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
 import { PostgresSnapshot } from './query-snapshot.ts'
 import { discardLastIds } from './scopes/last-ids.ts'
@@ -55,8 +55,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
 
   async function statementOf(call: MethodCall, cache: TableMetadataCache, connection: PostgresConnection): Promise<Statement> {
     if (call.method === 'sql') return methods.sql(call)
-    const columns = 'column' in call ? [call.column] : []
-    return methods.statement(call, await cache.get(methods.names.table(call.table), columns, connection, deadlineMs))
+    return methods.statement(call, await cache.get(methods.names.table(call.table), columnsOfCall(call), connection, deadlineMs))
   }
 
   function throwReadError(error: unknown): never {

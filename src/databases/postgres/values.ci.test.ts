@@ -4,6 +4,7 @@ import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { accept, table } from '../../index.ts'
 import type { Database, Row } from '../contract.ts'
 import { rowOrderConformance } from '../test-support/row-order-conformance.ts'
+import { selectionConformance } from '../test-support/selection-conformance.ts'
 import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
 
 const missing = serverMissing('postgres')
@@ -22,6 +23,7 @@ const versionsWritten = (run: (shop: Database) => Promise<unknown>) => async (sh
 describe.skipIf(missing !== null)(`values on PostgreSQL${missing === null ? '' : ` (skipped: ${missing})`}`, () => {
   valueConformance('postgres')
   rowOrderConformance('postgres')
+  selectionConformance('postgres')
 
   it('applies the constraints of a domain to stored values, and not to amounts or search values', async () => {
     const { committed, refusal, rowsOf } = await open(`create domain code as varchar(3) not null check (value ~ '^[a-z]');

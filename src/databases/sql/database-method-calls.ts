@@ -4,7 +4,15 @@
  */
 import { templateOf } from './compiled-queries.ts'
 import { keyText } from './row-key-string.ts'
-import type { InternalInsertOptions, InternalUpsertOptions, MethodCall, SqlCall, TableCall } from './method-call.ts'
+import type {
+  InternalInsertOptions,
+  InternalUpsertOptions,
+  MethodCall,
+  SelectionsCall,
+  SelectionsOptions,
+  SqlCall,
+  TableCall,
+} from './method-call.ts'
 import { OrmSavepoints } from './orm-savepoints.ts'
 import { inInputOrder } from './returning.ts'
 import {
@@ -107,8 +115,10 @@ function readMethodsOf(run: RunCall, lock: boolean): ReadDatabase {
     selectIn: (table, column, values, selectOptions = {}, ...extra: unknown[]) => {
       checkKeyedCall('selectIn(table, column, values, options)', table, column, values, extra)
       checkSelectOptions(selectOptions)
+      const options: SelectionsOptions = { ...selectOptions, lock: selectOptions.lock ?? lock }
+      const selections = options.selections as SelectionsCall['selections'] | undefined
+      if (selections !== undefined) return allowUnawaited(run({ method: 'selectEach', table, selections, options })) as Promise<never>
       if (values.length === 0) return Promise.resolve([])
-      const options = { ...selectOptions, lock: selectOptions.lock ?? lock }
       const call: MethodCall =
         typeof column === 'string'
           ? { method: 'selectIn', table, column, values: values as readonly SqlValue[], options }

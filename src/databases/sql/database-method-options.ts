@@ -37,9 +37,11 @@ function createOptionsCheck(
 }
 
 export const checkSelectOptions = createOptionsCheck('selectIn()', { columns: columnList, lock: boolean }, [
+  'isCount',
   'keepsKeys',
   'limit',
   'rowKey',
+  'selections',
   'waitsForWriters',
 ])
 export const checkInsertOptions = createOptionsCheck('insertMany()', { onConflict, returning: columnList }, ['schema'])

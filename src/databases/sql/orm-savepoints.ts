@@ -4,7 +4,7 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
-import type { MethodCall } from './method-call.ts'
+import { isRead, type MethodCall } from './method-call.ts'
 import { isIdReservation } from './id-reservation.ts'
 import { isCatalogQuery } from './table-schema.ts'
 
@@ -34,7 +34,7 @@ export class OrmSavepoints {
 
 function isUndoneByRollback(call: MethodCall): boolean {
   if (call.method === 'sql') return !isCatalogQuery(call.parts) && !isIdReservation(call.parts) && !isPlainRead(call.parts)
-  return (call.method !== 'selectIn' && call.method !== 'selectKeys') || call.options.lock === true
+  return !isRead(call) || call.options.lock === true
 }
 
 const interleavedError = (): HeadraceError =>

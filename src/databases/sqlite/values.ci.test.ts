@@ -1,11 +1,13 @@
 import { describe, expect, it } from 'vitest'
 import type { Database, Row } from '../contract.ts'
 import { rowOrderConformance } from '../test-support/row-order-conformance.ts'
+import { selectionConformance } from '../test-support/selection-conformance.ts'
 import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
 
 describe('values on SQLite', () => {
   valueConformance('sqlite')
   rowOrderConformance('sqlite')
+  selectionConformance('sqlite')
 
   describe.each([{}, { returning: ['id'] }])('an upsert that adds to a checked column, with %j', (options) => {
     const add = (rows: Row[]) => (shop: Database) => shop.upsertMany('account', 'id', rows, { ...options, add: ['cents'] })

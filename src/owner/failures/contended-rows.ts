@@ -6,14 +6,17 @@
 import { createHash } from 'node:crypto'
 import type { Database, Row, InternalSelectOptions, SqlValue } from '../../databases/contract.ts'
 import { type HandlerCall, failedCalls } from '../../databases/failure-contract.ts'
+import type { Selection } from '../../databases/selection-contract.ts'
+import type { SelectionsOptions } from '../../databases/sql/method-call.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 
 /**
- * Identifies the rows that a failed statement needed to lock, by their keys or by a SELECT statement. `keepsKeys` is
- * true if the failed statement needs only the weaker row lock that an update takes when it changes no key.
+ * Identifies the rows that a failed statement needed to lock, by their keys, by selections or by a SELECT statement.
+ * `keepsKeys` is true if the failed statement needs only the weaker row lock that an update takes when it changes no key.
  */
 export type RowSelector = { readonly keepsKeys: boolean } & (
   | { readonly key: readonly string[]; readonly keys: readonly (readonly SqlValue[])[] }
+  | { readonly key: readonly string[]; readonly selections: readonly Selection[] }
   | { readonly parts: readonly string[]; readonly values: readonly SqlValue[] }
 )
 
@@ -36,6 +39,8 @@ function rowsOfCall({ method, args }: HandlerCall): Omit<ContendedRows, 'databas
   // The rows that block an insert cannot be determined from the arguments of `insertMany`. An insert waits for the parent row of
   // a foreign key, or for another transaction's uncommitted row.
   if (method === 'insertMany') return { table, rows: null }
+  const { selections, rowKey } = (method === 'selectIn' ? (args[3] ?? {}) : {}) as SelectionsOptions
+  if (selections !== undefined) return { table, rows: rowKey === undefined ? null : { key: rowKey, selections, keepsKeys: true } }
   const key = typeof by === 'string' ? [by] : by
   const takesKeys = method === 'selectIn' || method === 'deleteIn'
   const keyOf = takesKeys
@@ -109,6 +114,8 @@ export function createRowAccesses(
   const keepsKeys = engine === 'postgres' && all.every((rows) => rows.keepsKeys)
   const byKey = new Map<string, { readonly key: readonly string[]; readonly keys: (readonly SqlValue[])[] }>()
   const accesses = new Map<string, RowAccess>()
+  const digestsOf = (rows: readonly Row[], key: readonly string[]) =>
+    rows.map((row) => [`${table} ${key.map((column) => row[column]).join()}`, digestOf([row])] as const)
   for (const rows of all) {
     if ('parts' in rows) {
       const name = `${rows.parts.join()} ${rows.values.join()}`
@@ -119,6 +126,15 @@ export function createRowAccesses(
       })
       continue
     }
+    if ('selections' in rows) {
+      const { key, selections } = rows
+      const read = (options: SelectionsOptions) => database.selectIn(table, [], [], options)
+      accesses.set(digestOf(selections), {
+        lock: () => read({ selections, columns: key }),
+        readDigests: async () => digestsOf(await read({ selections, lock: false }), key),
+      })
+      continue
+    }
     const known = byKey.get(rows.key.join()) ?? { key: rows.key, keys: [] }
     byKey.set(rows.key.join(), known)
     for (const key of rows.keys) known.keys.push(key)
@@ -126,10 +142,9 @@ export function createRowAccesses(
   for (const [name, { key, keys }] of byKey) {
     const read = (options: InternalSelectOptions) =>
       key.length === 1 ? database.selectIn(table, name, [...new Set(keys.flat())], options) : database.selectIn(table, key, keys, options)
-    const nameOf = (row: Row): string => `${table} ${key.map((column) => row[column]).join()}`
     accesses.set(name, {
       lock: () => read({ columns: key, keepsKeys }),
-      readDigests: async () => (await read({ lock: false })).map((row) => [nameOf(row), digestOf([row])]),
+      readDigests: async () => digestsOf(await read({ lock: false }), key),
     })
   }
   return [...accesses].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, access]) => access)
@@ -140,7 +155,7 @@ function template(start: string, parts: readonly string[], end: string): Templat
   return Object.assign(strings, { raw: strings })
 }
 
-function digestOf(rows: readonly Row[]): string {
+function digestOf(rows: readonly object[]): string {
   const text = JSON.stringify(rows, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value))
   return createHash('sha256').update(text).digest('base64')
 }

@@ -107,6 +107,29 @@ export function keyLiteral(column: Column, value: SqlValue | undefined, quote: Q
   return typeof value === 'string' && column.canEncode?.(value) === false ? 'null' : text
 }
 
+/** Returns the exact SQL literal for a value that the column's values are sorted against. Throws if no such literal exists. */
+export function boundLiteral(column: Column, value: SqlValue, quote: Quote): string {
+  const { kind, name } = column
+  const refuse = (reason: string): never => {
+    throw invalidValueError(`MySQL cannot compare '${name}' with ${reason}.`)
+  }
+  if (kind === 'exact' || kind === 'bit') {
+    const text = normalizeNumber(column, value, quote)
+    const isExact =
+      !text.includes('e') && text.replace(/\D/g, '').length <= digitsMax && !exceedsScale({ ...column, scale: scaleMax }, text)
+    return isExact ? text : refuse(`a number of more than ${digitsMax} digits or ${scaleMax} decimal places`)
+  }
+  if (kind === 'moment' && isDate(value))
+    return value.getUTCFullYear() < 0 || value.getUTCFullYear() > 9_999
+      ? refuse('a date outside of the years 0 to 9999')
+      : literal(value, name, quote)
+  const text = (column.type === 'time' ? valueLiteral : keyLiteral)(column, value, quote)
+  return text === 'null' ? refuse("a string that the column's type or character set cannot hold") : text
+}
+
+/** The number of characters that always fit into the server's default `max_sort_length`. A sort may ignore the rest. */
+export const sortedLengthMax = 255
+
 /** Drops the microseconds that the column cannot store, so that a search for a date finds the row to which the date was written. */
 function cutToScale({ scale }: Column, date: Date): Date {
   const microseconds = microsecondsOf(date)

@@ -4,7 +4,15 @@
  */
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall, TableCall } from '../../sql/method-call.ts'
+import {
+  isRead,
+  type InternalInsertOptions,
+  type SqlCall,
+  type InternalUpsertOptions,
+  type MethodCall,
+  type SelectionsCall,
+  type TableCall,
+} from '../../sql/method-call.ts'
 import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { positionsOf } from '../../sql/returning.ts'
 import { isCatalogQuery } from '../../sql/table-schema.ts'
@@ -17,8 +25,11 @@ import { exemptFromSafeUpdates } from '../../../connections/mysql/safe-updates.t
 import { errno } from '../../../connections/mysql/errors.ts'
 import type { Literals } from './updates.ts'
 import { update } from './update-steps.ts'
-import { areDistinct, type Column, keyConstant, isLossyFloat, keyLiteral, valueLiteral } from './columns.ts'
-import { restoreFloatPrecision, hasLossyFloats, shortestFloat } from './floats.ts'
+import { areDistinct, type Column, keyConstant, keyLiteral, valueLiteral } from './columns.ts'
+import { restoreFloatPrecision, hasLossyFloats, lossyFloatsOf, shortestFloat } from './floats.ts'
+import { lockingReadsMax, rowChangedError } from './concurrent-rows.ts'
+import { runSelections } from './selections.ts'
+import { columnsIn } from '../../sql/selection-clauses.ts'
 import { storedKeyText } from './existing-rows.ts'
 import { insert, insertIgnoringDuplicates, valuesOf } from './inserts.ts'
 import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
@@ -57,18 +68,6 @@ export interface DatabaseMethodsOptions extends MetadataCheckOptions {
 /** The alias of an extra column that is selected to detect duplicate rows. It is removed before the rows are returned. */
 const storedKeyColumn = 'headrace_key'
 
-/** A locking read that has missed a row is repeated, and fails after this many reads. */
-const lockingReadsMax = 5
-
-const rowChangedError = (database: string, table: string): HeadraceError =>
-  new HeadraceError(
-    'row-locked',
-    `MySQL '${database}' has a row in '${table}' that another transaction created while a command needed it.`,
-    {
-      details: { database, lockedTable: table },
-    },
-  )
-
 const needsResponse = new Error('The call needs a response from the server.')
 
 export const isInterrupted = (error: unknown): boolean =>
@@ -101,7 +100,7 @@ export class DatabaseMethods {
     if (call.method === 'sql') return executionWith(options).sql(call, scope)
     this.#options.onUse?.(quotedTable(call.table))
     const effects = variables.effectsOf(call)
-    const isPlainRead = (call.method === 'selectIn' || call.method === 'selectKeys') && !effects.mayAssign
+    const isPlainRead = isRead(call) && !effects.mayAssign
     try {
       const result = await this.#run(
         call,
@@ -160,6 +159,8 @@ export class DatabaseMethods {
           call.rows.map((row) => Object.values(row)),
           call.options,
         )
+      case 'selectEach':
+        return execution.selectEach(call)
       case 'insertMany':
         return execution.insertMany(call.table, call.rows, call.options)
       case 'updateMany':
@@ -316,6 +317,15 @@ class MethodExecution implements StatementSender {
       }
     }
     return rows
+  }
+
+  async selectEach(call: SelectionsCall): Promise<Row[]> {
+    const { names, catalog } = this.#options
+    // Refuse an invalid name before it is looked up.
+    names.table(call.table)
+    const table = await catalog.get(call.table, columnsIn(call.selections[0]), this.#connection, this.#run)
+    if (call.options.lock === true && table.engine === null) await this.#refuseUnlockedView(call.table)
+    return runSelections(call, table, this, this.#options)
   }
 
   /** If `isOrdered` is true, the rows are deleted in the order of the keys, because one row's cascade may free another row. */
@@ -488,12 +498,4 @@ function withoutGenerated(input: LiteralRows, kept: readonly string[]): LiteralR
   for (const name of kept) removed.delete(columnIndexOf(input, name))
   const isWritten = (_: string, index: number): boolean => !removed.has(index)
   return { ...input, names: input.names.filter(isWritten), rows: input.rows.map((row) => row.filter(isWritten)) }
-}
-
-/**
- * Returns the requested FLOAT columns that the server prints with only six digits. They must be selected as doubles,
- * which the server prints in full.
- */
-function lossyFloatsOf({ columns, floatColumns }: TableMetadata, wanted: readonly string[] | undefined): readonly string[] {
-  return wanted === undefined ? floatColumns : wanted.filter((name) => isLossyFloat(columns.get(name.toLowerCase())))
 }

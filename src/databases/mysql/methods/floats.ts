@@ -7,6 +7,8 @@ import type { Connection, RunOptions } from '../../../connections/mysql/connecti
 import { execute, rowsOf, shortFloatsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row, SqlValue } from '../../contract.ts'
+import type { TableMetadata } from '../catalog/table-metadata.ts'
+import { isLossyFloat } from './columns.ts'
 import { variablesOf } from './session-variables.ts'
 
 /** The largest relative error of a number that is rounded to six significant digits. */
@@ -53,4 +55,12 @@ export function shortestFloat(value: number): number {
     if (Math.fround(short) === value) return short
   }
   return value
+}
+
+/**
+ * Returns the requested FLOAT columns that the server prints with only six digits. They must be selected as doubles,
+ * which the server prints in full.
+ */
+export function lossyFloatsOf({ columns, floatColumns }: TableMetadata, wanted: readonly string[] | undefined): readonly string[] {
+  return wanted === undefined ? floatColumns : wanted.filter((name) => isLossyFloat(columns.get(name.toLowerCase())))
 }

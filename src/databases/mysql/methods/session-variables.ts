@@ -14,7 +14,7 @@
 import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { TableCall } from '../../sql/method-call.ts'
+import { isRead, type TableCall } from '../../sql/method-call.ts'
 import { type Programs, readPrograms } from '../catalog/program-summary.ts'
 import { SequenceReaders } from '../catalog/sequence-readers.ts'
 import { programsVersionQuery } from '../catalog/stored-programs.ts'
@@ -109,10 +109,11 @@ export class SessionVariables {
     return true
   }
 
-  effectsOf({ method, table }: TableCall): Effects {
+  effectsOf(call: TableCall): Effects {
+    const { table } = call
     const { mayRun, mayRunHidden, list } = this.#programs
     this.#sequences?.record(table, this.#state.readOnly)
-    const writes = method !== 'selectIn' && method !== 'selectKeys'
+    const writes = !isRead(call)
     return { mayAssign: mayRun(table, writes), mayRunHidden: list === null && mayRunHidden(table, writes) }
   }
 

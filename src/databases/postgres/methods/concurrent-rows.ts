@@ -22,3 +22,15 @@ export function selectWithoutSkipping(table: string, key: readonly string[], cla
     ? `select (headrace_row).* from (select coalesce(t.*) as headrace_row, ${rest}) as locked`
     : `select from (select ${rest}) as locked`
 }
+
+/**
+ * Builds an entry of the select list that locks the row `t` in the same way, and fails unless the row is unchanged. If no
+ * row of a sorted list has changed, the list is that of the statement's snapshot.
+ */
+export function unchangedRowCheck(table: string, key: readonly { readonly name: string; readonly isNullable: boolean }[]): string {
+  const hasKey = key.map(
+    ({ name, isNullable }) => `(u.${name} = t.${name}${isNullable ? ` or u.${name} is null and t.${name} is null` : ''})`,
+  )
+  const isUnchanged = `exists (select from ${table} as u where ${[...hasKey, 'record_image_eq(u.*, t.*)'].join(' and ')} for no key update)`
+  return `(case when random() < 0 or ${isUnchanged} then '1' else '${rowChanged}' end)::int`
+}

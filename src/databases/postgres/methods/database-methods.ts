@@ -21,9 +21,7 @@
  * setting, and RETURNING reads that setting.
  */
 import type { Row, SqlValue, InternalSelectOptions } from '../../contract.ts'
-import { isDate } from '../../../std/date.ts'
-import type { InternalInsertOptions, SqlCall, TableCall } from '../../sql/method-call.ts'
-import { microsecondsOf } from '../../../std/precise-dates.ts'
+import { isRead, type InternalInsertOptions, type SqlCall, type TableCall } from '../../sql/method-call.ts'
 import { nonKeyColumns, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { type ColumnType, definitionChecksum, primaryKeyChecksum, type TableMetadata, type TableTypes } from '../catalog/table-metadata.ts'
 import { selectWithoutSkipping } from './concurrent-rows.ts'
@@ -35,7 +33,19 @@ import { definitionChanged } from '../../../connections/postgres/errors.ts'
 import { withinSizeLimits } from '../../../connections/postgres/size-limits.ts'
 import { nameLiteral } from '../../../connections/postgres/schema.ts'
 import { readAllReturned, readCount, readRows, type Statement } from './statement.ts'
-import { mergedSelectList, ownIds, parametersOf, type RowSet, StatementParts, valuesOf, withPositions } from './statement-parts.ts'
+import {
+  hasMicroseconds,
+  isCoarseTimestamp,
+  mergedSelectList,
+  ownIds,
+  parametersOf,
+  type RowSet,
+  StatementParts,
+  valuesOf,
+  withPositions,
+} from './statement-parts.ts'
+import { selectionsStatement } from './selections.ts'
+import { columnsIn } from '../../sql/selection-clauses.ts'
 import { Upserts } from './upserts.ts'
 
 export class DatabaseMethods {
@@ -81,6 +91,8 @@ export class DatabaseMethods {
         return this.#selectIn(types, table, call.column, call.values, call.options)
       case 'selectKeys':
         return this.#selectKeys(types, table, call.rows, call.options)
+      case 'selectEach':
+        return selectionsStatement(call, metadata, this.names, this.#parts)
       case 'deleteIn':
         return this.#deleteIn(types, table, call.column, call.values)
       case 'deleteKeys':
@@ -216,15 +228,15 @@ export class DatabaseMethods {
 
 /** Returns true if the call sends a date without its microseconds, because of the cached precision of a timestamp column. */
 function dropsMicroseconds(call: TableCall, types: TableTypes): boolean {
-  const isCoarse = (column: string): boolean =>
-    types.get(column)?.keepsMicroseconds === false && types.get(column)?.type.startsWith('timestamp') === true
-  const isPrecise = (value: SqlValue | undefined): boolean => isDate(value) && microsecondsOf(value) > 0
-  if ('values' in call) return isCoarse(call.column) && call.values.some(isPrecise)
-  return Object.keys(call.rows[0] ?? {}).some((column) => isCoarse(column) && call.rows.some((row) => isPrecise(row[column])))
+  if (call.method === 'selectEach') return false
+  if ('values' in call) return isCoarseTimestamp(types.get(call.column)) && call.values.some(hasMicroseconds)
+  return columnsOfCall(call).some((column) => isCoarseTimestamp(types.get(column)) && call.rows.some((row) => hasMicroseconds(row[column])))
 }
 
-export const isLockingRead = (call: TableCall): boolean =>
-  (call.method === 'selectIn' || call.method === 'selectKeys') && call.options.lock === true
+export const columnsOfCall = (call: TableCall): string[] =>
+  'rows' in call ? Object.keys(call.rows[0] ?? {}) : 'column' in call ? [call.column] : columnsIn(call.selections[0])
+
+export const isLockingRead = (call: TableCall): boolean => isRead(call) && call.options.lock === true
 
 /**
  * Builds the ORDER BY, LIMIT and locking clauses of a SELECT. Rows are locked in key order, so that two transactions do

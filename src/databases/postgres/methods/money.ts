@@ -6,11 +6,13 @@ import type { Row, SqlValue } from '../../contract.ts'
 import type { TableCall } from '../../sql/method-call.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
 
+export const moneyAsText = ({ types, moneySeparator = '.' }: TableMetadata, column: string, value: SqlValue): SqlValue =>
+  Number.isFinite(value) && types.get(column)?.type === 'money' ? String(value).replace('.', moneySeparator) : value
+
 /** Returns the call with the server's decimal separator in each number that is meant for a `money` column. */
-export function withMoneyAsText(call: TableCall, { types, moneySeparator = '.' }: TableMetadata): TableCall {
-  if (moneySeparator === '.') return call
-  const format = (column: string, value: SqlValue): SqlValue =>
-    Number.isFinite(value) && types.get(column)?.type === 'money' ? String(value).replace('.', moneySeparator) : value
+export function withMoneyAsText(call: TableCall, metadata: TableMetadata): TableCall {
+  if ((metadata.moneySeparator ?? '.') === '.' || call.method === 'selectEach') return call
+  const format = (column: string, value: SqlValue): SqlValue => moneyAsText(metadata, column, value)
   const formatRow = (row: Row): Row => Object.fromEntries(Object.entries(row).map(([column, value]) => [column, format(column, value)]))
   return 'rows' in call
     ? { ...call, rows: call.rows.map(formatRow) }

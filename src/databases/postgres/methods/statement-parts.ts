@@ -3,6 +3,8 @@
  * the RETURNING clause. `database-methods.ts` explains how these pieces work.
  */
 import type { Row, SqlValue } from '../../contract.ts'
+import { isDate } from '../../../std/date.ts'
+import { microsecondsOf } from '../../../std/precise-dates.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { positionsColumn } from '../../sql/returning.ts'
 import { columnsOf, type IdentifierQuoter } from '../../sql/validate-sql-input.ts'
@@ -197,6 +199,11 @@ export function valuesOf(
   const keepsMicroseconds = types.get(column)?.keepsMicroseconds === true
   return isSingle ? asText(values[0], column, keepsMicroseconds) : arrayOf(values, column, keepsMicroseconds)
 }
+
+export const isCoarseTimestamp = (column: ColumnType | undefined): boolean =>
+  column?.keepsMicroseconds === false && column.type.startsWith('timestamp')
+
+export const hasMicroseconds = (value: SqlValue | undefined): boolean => isDate(value) && microsecondsOf(value) > 0
 
 /** Returns the parameter lists with which a statement runs, one for each run of rows. */
 export function parametersOf(set: RowSet, { runs }: Runs): Pick<Statement, 'values' | 'earlierValues'> {

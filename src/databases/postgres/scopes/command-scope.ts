@@ -9,7 +9,7 @@ import { versionCheck } from '../../../connections/postgres/errors.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
 import { entryOf } from '../../../std/collections/entry-of.ts'
 import { isCatalogQuery, mentionedIn } from '../../sql/table-schema.ts'
-import type { MethodCall, TableCall } from '../../sql/method-call.ts'
+import { isRead, type MethodCall, type TableCall } from '../../sql/method-call.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
 import { hiddenTableCheckSql } from '../catalog/time-defaults.ts'
 import { cachedPart } from '../system-tables/statements.ts'
@@ -50,9 +50,7 @@ const keepsSettings = (call: MethodCall): boolean =>
   call.options.schema?.changesSettings === false
 
 const isFromTables = (call: MethodCall): boolean =>
-  call.method === 'selectIn' || call.method === 'selectKeys'
-    ? call.options.rowKey !== undefined
-    : call.method !== 'sql' && call.isBuffered === true
+  isRead(call) ? call.method === 'selectEach' || call.options.rowKey !== undefined : call.method !== 'sql' && call.isBuffered === true
 
 const none: readonly PipelineStatement[] = []
 const failingGuard = checkPart(

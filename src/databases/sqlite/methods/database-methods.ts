@@ -20,7 +20,8 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
-import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall } from '../../sql/method-call.ts'
+import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall, SelectionsCall } from '../../sql/method-call.ts'
+import { conditionOf, orderClauseOf, type SelectionDialect } from '../../sql/selection-clauses.ts'
 import type { SqliteOrmResult } from '../../orm-contract.ts'
 import { distinctNames } from '../../../std/text/distinct-names.ts'
 import { ormOptionsFor, recoverInSavepoint } from '../../sql/orm-statements.ts'
@@ -60,6 +61,10 @@ const refusedStatement =
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
 const generatedColumnRefused = /cannot (?:INSERT into|UPDATE) generated column/
+
+/** Selects the columns of a table that cannot be null. A primary key without an index is the rowid. */
+const notNullQuery = `select name from pragma_table_xinfo(?)
+where "notnull" or pk and not exists (select 1 from pragma_index_list(?) where origin = 'pk')`
 
 const listExpansion: ListExpansionOptions = { pads: true }
 
@@ -106,7 +111,9 @@ export class DatabaseMethods {
       case 'selectIn':
         return this.#selectIn(call.table, call.column, call.values, call.options)
       case 'selectKeys':
-        return this.#selectEach(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows), call.options)
+        return this.#selectByKeys(call.table, this.#legacyKeys.forLookup(call.table, call.rows.columns, call.rows), call.options)
+      case 'selectEach':
+        return this.#selectEach(call)
       case 'insertMany':
         return this.#ignoringGenerated(call.table, this.#withTimes(call.rows), [], (rows) =>
           this.#insertMany(call.table, this.#legacyKeys.forInsert(call.table, rows), call.options),
@@ -202,7 +209,7 @@ export class DatabaseMethods {
         rowsOf(this.#database, statement, [toParameter(values[0], column)]),
       )
     const json = asJson(values, column)
-    if (json === null) return this.#selectEach(table, keys, options)
+    if (json === null) return this.#selectByKeys(table, keys, options)
     // The unary plus removes the affinity of the json_each values, so that SQLite applies the affinity of the compared column to them.
     return this.#withStatement(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
       rowsOf(this.#database, statement, [json]),
@@ -213,7 +220,7 @@ export class DatabaseMethods {
    * Selects rows with one query per key, without duplicates. Two keys match either the same rows or disjoint rows, so
    * the first row that a key matches shows whether its rows are already in the result.
    */
-  #selectEach(table: string, keys: PackedRows, options: InternalSelectOptions): PackedRows {
+  #selectByKeys(table: string, keys: PackedRows, options: InternalSelectOptions): PackedRows {
     const by = keys.columns.map((column) => this.#names.column(column))
     const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
     const text = `select ${this.#selectList(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
@@ -238,6 +245,45 @@ export class DatabaseMethods {
       }
       return { columns: columns.slice(0, -1), values, isUniform: true }
     })
+  }
+
+  #selectEach({ table, selections, options }: SelectionsCall): PackedRows {
+    const position = selections.length === 1 ? '' : `, ? as ${positionsColumn}`
+    const head = `select ${options.isCount === true ? 'count(*) as n' : this.#selectList(options)}${position} from ${this.#names.table(table)} as t`
+    let notNull: readonly Row[] | undefined
+    const lists = selections.map((selection, index) => {
+      const parameters: BindValue[] = position === '' ? [] : [index + 1]
+      const bind = (column: string, value: SqlValue | undefined): string => {
+        parameters.push(toParameter(value, column))
+        return isBoundAsText(value) ? '(0.0 + ?)' : '?'
+      }
+      const dialect: SelectionDialect = {
+        sortsNullsLast: false,
+        comparesRows: true,
+        column: (name) => `t.${this.#names.column(name)}`,
+        isNullable: (column) => {
+          notNull ??= this.#withStatement(notNullQuery, (statement) => allRows(this.#database, statement, [table, table]))
+          return !notNull.some(({ name }) => name === column)
+        },
+        bound: (column, valuesIn) => bind(column, valuesIn(selection)[0]),
+        key: (column, valuesIn) => bind(column, valuesIn(selection)[0]),
+        oneOf: (column, valuesIn) => {
+          const { values } = this.#keysIn(table, column, valuesIn(selection))
+          const json = values.length === 1 ? null : asJson(values, column)
+          return `in (${json === null ? values.map((value) => bind(column, value)).join(', ') : `select +value from json_each(${bind(column, json)})`})`
+        },
+      }
+      // A large integer may be stored in two spellings (`large-numbers.ts`).
+      const conditions = selection.conditions.map((each) =>
+        each.operator === '=' && isLargeInteger(each.values[0]) ? { ...each, operator: 'in' as const } : each,
+      )
+      const where = conditionOf({ ...selection, conditions }, dialect)
+      const limit = Math.min(selection.limit, Number.MAX_SAFE_INTEGER)
+      // The unary plus keeps SQLite from preparing the statement again for each limit.
+      const rest = options.isCount === true ? '' : `${orderClauseOf(selection, dialect)} limit +${bind('limit', limit)}`
+      return this.#withStatement(`${head} where ${where}${rest}`, (statement) => exactRows(this.#database, statement, parameters))
+    })
+    return packRows(lists.flat())
   }
 
   #selectList({ columns }: InternalSelectOptions): string {
