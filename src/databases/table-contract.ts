@@ -14,6 +14,9 @@ export const anySequence = '*'
 
 export type NonNull = NonNullable<SqlValue>
 
+/** A value's place in the order of its column. Compare ranks with `compareRanks` in `sql/ranks.ts`. */
+export type Rank = number | string | { readonly nearest: number; readonly digits: string }
+
 /** Describes how a column type stores and compares values. */
 export interface ValueType {
   /** Returns the value as it will be read back, or `unknown` if the database might change or refuse it. */
@@ -23,6 +26,11 @@ export interface ValueType {
    * equal. Returns null if only the database can compare the value.
    */
   fold(stored: NonNull): string | null
+  /**
+   * Ranks a stored value, or a value that stored values are compared with. Two ranks are equal only if the column treats
+   * their values as equal. Returns null unless the database is certain to sort the value in this way.
+   */
+  rank?(value: NonNull): Rank | null
   /** True if the values are numbers that are read as strings. */
   readonly isDecimal?: boolean
   /**
@@ -172,6 +180,8 @@ export interface TableCatalog {
    * change of an index may cascade into a table that is not declared.
    */
   readonly hidesChildTables?: boolean
+  /** True if an ascending order puts nulls last, and a descending order puts them first. */
+  readonly sortsNullsLast?: boolean
   /**
    * Returns true if an UPDATE or DELETE by this key misses a row that another transaction replaces by DELETE and INSERT.
    * Such a write is preceded by a locking read with the option `rowKey`.

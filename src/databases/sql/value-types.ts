@@ -6,6 +6,7 @@ import { isDate } from '../../std/date.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
 import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
 import { instantText, microsecondsOf } from '../../std/precise-dates.ts'
+import { bytesRank, decimalRank, doubleRank, integerRank, timeRank } from './ranks.ts'
 
 export const opaque: ValueType = { store: () => unknown, fold: () => null }
 
@@ -31,7 +32,7 @@ export function integer(min: bigint, max: bigint): ValueType {
   }
   const sum = (a: NonNull, b: NonNull): NonNull =>
     typeof a === 'number' && typeof b === 'number' && Number.isSafeInteger(a + b) ? a + b : BigInt(a as number) + BigInt(b as number)
-  return { store: storeFrom(min), fold: String, arithmetic: { amount: storeFrom(-max), sum } }
+  return { store: storeFrom(min), fold: String, rank: integerRank, arithmetic: { amount: storeFrom(-max), sum } }
 }
 
 export const signedInteger = (bits: number): ValueType => integer(-(2n ** BigInt(bits - 1)), 2n ** BigInt(bits - 1) - 1n)
@@ -63,7 +64,7 @@ export function decimal(precision = 100, scale?: number): ValueType {
     return decimalText(unitsOf(String(a), places) + unitsOf(String(b), places), places)
   }
   const fold = (stored: NonNull): string => (String(stored).includes('.') ? String(stored).replace(/\.?0*$/, '') : String(stored))
-  return { store, fold, isDecimal: true, arithmetic: { amount: store, sum } }
+  return { store, fold, rank: decimalRank, isDecimal: true, arithmetic: { amount: store, sum } }
 }
 
 export function text(lengthMax: number, fold: (stored: string) => string | null = (stored) => stored): ValueType {
@@ -80,7 +81,7 @@ export function text(lengthMax: number, fold: (stored: string) => string | null 
 
 export function bytes(lengthMin: number, lengthMax: number): ValueType {
   const { store } = passThroughType((value) => value instanceof Uint8Array && value.length >= lengthMin && value.length <= lengthMax)
-  return { store, fold: (stored) => Buffer.from(stored as Uint8Array).toString('hex') }
+  return { store, fold: (stored) => Buffer.from(stored as Uint8Array).toString('hex'), rank: bytesRank }
 }
 
 /** The upper limit of the range that the timestamp types of all engines can store. */
@@ -92,21 +93,35 @@ export function timestamp(places: number, msMax = timestampMsMax): ValueType {
   const stepMicroseconds = 10 ** (6 - places)
   const fits = (date: Date): boolean => date.getTime() % stepMs === 0 && microsecondsOf(date) % stepMicroseconds === 0
   const { store } = passThroughType((value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && fits(value))
-  return { store, fold: (stored) => instantText(stored as Date) }
+  return { store, fold: (stored) => instantText(stored as Date), rank: (value) => timeRank(value, stepMicroseconds) }
 }
 
+const isUuid = (value: NonNull): value is string => typeof value === 'string' && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(value)
+
+/** A UUID that is sorted by its bytes, as in PostgreSQL. */
 export const uuid: ValueType = {
-  store: (value) => (typeof value === 'string' && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(value) ? value.toLowerCase() : unknown),
+  store: (value) => (isUuid(value) ? value.toLowerCase() : unknown),
   fold: String,
+  rank: (value) => (isUuid(value) ? value.toLowerCase() : null),
 }
 
-export const date = passThroughType(
-  (value) => typeof value === 'string' && /^[12]/.test(value) && new Date(value).toJSON()?.slice(0, 10) === value,
-)
-export const boolean = passThroughType((value) => typeof value === 'boolean')
-export const double = passThroughType(
-  (value) => typeof value === 'number' && (Object.is(value, 0) || (Math.abs(value) > 1e-9 && Math.abs(value) < 1e15)),
-)
+const dayMs = 86_400_000
+const isDay = (value: NonNull): value is string =>
+  typeof value === 'string' && /^[12]/.test(value) && new Date(value).toJSON()?.slice(0, 10) === value
+
+export const date: ValueType = {
+  ...passThroughType(isDay),
+  // PostgreSQL cuts the time of day from a key, but not from a bound.
+  rank: (value) => (isDay(value) ? Date.parse(value) : isDate(value) && value.getTime() % dayMs === 0 ? timeRank(value, 1_000) : null),
+}
+export const boolean: ValueType = {
+  ...passThroughType((value) => typeof value === 'boolean'),
+  rank: (value) => (typeof value === 'boolean' ? Number(value) : null),
+}
+export const double: ValueType = {
+  ...passThroughType((value) => typeof value === 'number' && (Object.is(value, 0) || (Math.abs(value) > 1e-9 && Math.abs(value) < 1e15))),
+  rank: doubleRank,
+}
 export const oneOf = (labels: readonly string[]): ValueType => passThroughType((value) => labels.includes(value as string))
 
 /**
@@ -116,6 +131,7 @@ export const oneOf = (labels: readonly string[]): ValueType => passThroughType((
 export const withConversion = (type: ValueType, convert: (value: NonNull) => NonNull): ValueType => ({
   ...type,
   store: (value) => type.store(convert(value)),
+  ...(type.rank && { rank: (value) => type.rank?.(convert(value)) ?? null }),
 })
 
 export const booleanAsNumber = (value: NonNull): NonNull => (typeof value === 'boolean' ? Number(value) : value)

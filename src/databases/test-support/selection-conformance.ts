@@ -3,11 +3,13 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Engine } from '../../../test/support/tables.ts'
 import { repeatCount } from '../../../test/support/tiers.ts'
+import { withMicroseconds } from '../../std/precise-dates.ts'
 import { testSeed } from '../../testing/random-seed.ts'
 import type { Row } from '../contract.ts'
 import type { Condition, Operator, Selection } from '../selection-contract.ts'
+import { compareRanks } from '../sql/ranks.ts'
 import { countEach, selectEach } from '../sql/selections.ts'
-import type { NonNull } from '../table-contract.ts'
+import type { CatalogHandle, NonNull } from '../table-contract.ts'
 import { openShop } from './value-conformance.ts'
 
 export const where = (column: string, operator: Operator, ...values: NonNull[]): Condition => ({ column, operator, values })
@@ -23,8 +25,105 @@ export const selectionOf = (conditions: Condition[], order: string[] = ['id'], l
 const idsOf = (rows: readonly Row[]): unknown[] => rows.map(({ id }) => id)
 const at = (time: string): Date => new Date(`2026-03-01T10:00:${time}Z`)
 
+const texts = fc.string({ unit: fc.constantFrom(...'aaB _1\té\uff5e😀'), maxLength: 3 })
+const decimals = fc.oneof(
+  fc.constantFrom<NonNull>(0, '-0.0', 0.1, '0.10', 1.005, '9', '10', '-10.5', 2 ** 53 - 1, 2n ** 53n, 2n ** 53n + 1n, '0.0000001'),
+  fc.nat(20).map((n) => `0.1000000000000000${n}`),
+)
+const integers = fc.oneof(fc.integer({ min: -3, max: 12 }), fc.bigInt(2n ** 53n - 3n, 2n ** 53n + 3n), fc.nat(12).map(String))
+const times = fc
+  .constantFrom('00', '00.4', '00.6', '01', '00.000001', '00.000999', '00.001')
+  .map((time) => withMicroseconds(at(time), time))
+const days = fc.constantFrom<NonNull>('2026-03-01', '2026-03-02', '1999-12-31', new Date('2026-03-01'), at('00'))
+const bytes = fc.array(fc.constantFrom(0, 32, 97, 200), { minLength: 1, maxLength: 3 }).map((list) => Uint8Array.from(list))
+const doubles = fc.oneof(fc.double({ min: -1e6, max: 1e6, noNaN: true }), fc.constantFrom(0, 0.1, 0.3, 0.1 + 0.2))
+
+/** Column types, with values to store and to compare. False means that the type must have no rank. */
+const rankedTypes: Record<Engine, [type: string, values: fc.Arbitrary<NonNull>, isRanked?: false][]> = {
+  postgres: [
+    ['bigint', integers],
+    ['numeric', decimals],
+    ['numeric(20, 2)', decimals],
+    ['float8', doubles],
+    ['boolean', fc.boolean()],
+    ['timestamptz', times],
+    ['timestamp(0)', times],
+    ['date', days],
+    ['uuid', fc.mixedCase(fc.uuid())],
+    ['bytea', bytes],
+    ['text', texts],
+    ['varchar(9) collate "POSIX"', texts],
+    ['size', fc.constantFrom('small', 'medium', 'large')],
+    ['text collate "und-x-icu"', texts, false],
+  ],
+  mariadb: [
+    ['bigint', integers],
+    ['decimal(40, 20)', decimals],
+    ['decimal(20, 2)', decimals],
+    ['double', doubles],
+    ['boolean', fc.boolean()],
+    ['datetime(6)', times],
+    ['timestamp null', times],
+    ['date', days],
+    ['varbinary(9)', bytes],
+    ['binary(3)', bytes],
+    ['varchar(9) collate utf8mb4_bin', texts],
+    ['char(9) collate utf8mb4_bin', texts],
+    ['varchar(9) collate utf8mb4_general_ci', texts, false],
+  ],
+  sqlite: [
+    ['int', fc.oneof(integers, texts, fc.boolean())],
+    ['decimal(20, 2)', decimals],
+    ['real', doubles],
+    ['datetime', fc.oneof(times, days, integers)],
+    ['text', fc.oneof(texts, times)],
+    ['blob', bytes],
+    ['text collate nocase', texts, false],
+  ],
+}
+
 export function selectionConformance(engine: Engine): void {
   describe('selections', () => {
+    it('compare values as their ranks do', async () => {
+      const columns = rankedTypes[engine]
+      const size = "create type size as enum ('small', 'large'); alter type size add value 'medium' before 'large';"
+      const { committed, handle } = await openShop(
+        engine,
+        `${engine === 'postgres' ? size : ''} create table if not exists bid (id integer primary key, ${columns.map(([type], index) => `c${index} ${type}`).join(', ')})`,
+      )
+      const numRuns = repeatCount({ some: 25, all: 150 })
+      const samples = columns.map(([, values]) => fc.sample(values, { seed: testSeed, numRuns: 2 * numRuns }))
+      await committed(async (shop) => {
+        const rowAt = (id: number): Row => Object.fromEntries([['id', id], ...samples.map((values, index) => [`c${index}`, values[id]])])
+        await shop.insertMany(
+          'bid',
+          Array.from({ length: numRuns }, (_, id) => rowAt(id)),
+        )
+        const schema = await (handle as CatalogHandle).tableCatalog?.describe(shop, 'bid')
+        for (const [index, [type, , isRanked = true]] of columns.entries()) {
+          const column = `c${index}`
+          const rankOf = (value: unknown) => schema?.columns.get(column)?.type.rank?.(value as NonNull) ?? null
+          const read = async (selections: Selection[]): Promise<Row[][]> => {
+            const lists = await selectEach(shop, 'bid', selections, { lock: false, rowKey: ['id'], columns: ['id', column] })
+            return lists.map((rows) => rows.filter((row) => rankOf(row[column]) !== null))
+          }
+          const [sorted = []] = await read([selectionOf([], [column, 'id'], numRuns)])
+          const compare = (row: Row, value: unknown): number => compareRanks(rankOf(row[column]) ?? 0, rankOf(value) ?? 0)
+          expect([type, sorted.length > 0]).toEqual([type, isRanked])
+          expect(sorted, type).toEqual([...sorted].sort((a, b) => compare(a, b[column]) || Number(a['id']) - Number(b['id'])))
+          const bounds = samples[index]?.filter((value) => rankOf(value) !== null) ?? []
+          for (const [operator, sign] of [
+            ['<', -1],
+            ['=', 0],
+          ] as const) {
+            const lists = await read(bounds.map((bound) => selectionOf([where(column, operator, bound)], [column, 'id'], numRuns)))
+            for (const [at, bound] of bounds.entries())
+              expect(lists[at], `${type} ${operator} ${bound}`).toEqual(sorted.filter((row) => compare(row, bound) === sign))
+          }
+        }
+      })
+    })
+
     it('continue a list after any row, with nulls and mixed directions', async () => {
       const rows = Array.from(
         { length: 36 },

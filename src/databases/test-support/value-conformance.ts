@@ -30,7 +30,7 @@ export async function openShop(engine: Engine, schema: string) {
       (error: Error) => error.message,
     )
   const rowsOf = async (sql: string): Promise<unknown[][]> => (await runExternal(sql)).map(Object.values)
-  return { participant, runExternal, committed, refusal, rowsOf }
+  return { handle, participant, runExternal, committed, refusal, rowsOf }
 }
 
 export const amounts = (...pairs: readonly (readonly [id: string, cents: number])[]): Row[] => pairs.map(([id, cents]) => ({ id, cents }))

@@ -10,15 +10,16 @@ import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { selectAndCheckMarks } from '../system-tables/id-marks.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
+import { bytesRank, codePointRank } from '../../sql/ranks.ts'
 import * as types from '../../sql/value-types.ts'
-import { type ForeignKey, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
+import { type ForeignKey, type NonNull, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { linesOf, namesIn, periodColumnsOf, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
 import { awaitAllPrepared } from './prepared-writers.ts'
 import { viewOrRoutineQuery } from './stored-programs.ts'
 import { type TableCondition, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, keySignatureOf, quoted, quotedTable } from './table-metadata.ts'
-import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset } from '../methods/columns.ts'
+import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset, sortedLengthMax } from '../methods/columns.ts'
 
 /** Formats a name as a string literal. The meaning of a backslash depends on the SQL mode, so a name with one is written in hex. */
 const nameLiteral = (name: string): string =>
@@ -190,6 +191,8 @@ function sideEffectsOf({ has_triggers, kind }: Row): string | null {
 const integerBits: Readonly<Record<string, number>> = { tinyint: 8, smallint: 16, mediumint: 24, int: 32, bigint: 64 }
 const datetimeMsMax = Date.UTC(10_000, 0, 1)
 
+const isSortedWhole = (value: NonNull): boolean => (value as string | Uint8Array).length <= sortedLengthMax
+
 function valueTypeOf(column: Row): ValueType {
   const [, name = '', details = '', flags = ''] = /^(\w+)(?:\((.*)\))?(.*)$/s.exec(textOf(column['type'])) ?? []
   const [first = 0, second = 0] = details.split(',').map(Number)
@@ -212,7 +215,7 @@ function valueTypeOf(column: Row): ValueType {
       return details === '' ? types.double : types.opaque
     case 'binary':
     case 'varbinary':
-      return types.bytes(name === 'binary' ? length : 0, length)
+      return { ...types.bytes(name === 'binary' ? length : 0, length), rank: (value) => (isSortedWhole(value) ? bytesRank(value) : null) }
     case 'enum':
       return /^('[\w-]+',?)+$/.test(details) ? types.oneOf(details.replaceAll("'", '').split(',')) : types.opaque
     case 'date':
@@ -237,5 +240,14 @@ function textTypeOf(column: Row, lengthMax: number): ValueType {
   // The stored value cannot be predicted for a string with a trailing space, because CHAR strips trailing spaces and most
   // collations ignore them. Character sets other than utf8mb4 may also lack some of the string's characters.
   const isUncertain = charset === 'utf8mb4' ? / $/ : charset.startsWith('utf8') ? / $|[\ud800-\udfff]/ : / $|[^ -~]/
-  return { store: (value) => (typeof value === 'string' && isUncertain.test(value) ? unknown : store(value)), fold }
+  // Padding with spaces sorts 'a' after 'a\n', so strings with characters below the space have no rank.
+  const rank = (value: NonNull) =>
+    typeof value === 'string' && isSortedWhole(value) && !isUncertain.test(value) && !/[^ -\uffff]/.test(value)
+      ? codePointRank(value)
+      : null
+  return {
+    store: (value) => (typeof value === 'string' && isUncertain.test(value) ? unknown : store(value)),
+    fold,
+    ...(binaryCollation.test(collation) && { rank }),
+  }
 }

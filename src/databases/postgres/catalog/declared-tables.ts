@@ -9,8 +9,9 @@ import { runQuery, columnSchemasOf, readsLastId } from '../../sql/table-schema.t
 import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
 import { awaitPreparedSql } from './prepared-writers.ts'
 import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
+import { codePointRank } from '../../sql/ranks.ts'
 import * as types from '../../sql/value-types.ts'
-import { type ForeignKey, type TableCatalog, type TableSchema, unknown, type ValueType } from '../../table-contract.ts'
+import { type ForeignKey, type NonNull, type TableCatalog, type TableSchema, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
 import { changesSettingsSql, readHasEffectsSql, rowUsersSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
@@ -87,6 +88,12 @@ const baseTypeOfDomain = `(with recursive base (id, modifier, depth) as (select 
   union all select y.typbasetype, y.typtypmod, depth + 1 from base join pg_type y on y.oid = id and y.typtype = 'd')
   select format_type(id, modifier) from base order by depth desc limit 1)`
 
+/** True if the column `c` sorts text by its bytes. `datlocprovider` exists since PostgreSQL 15, and 'b' is the built-in provider. */
+const hasBinaryCollation = `(select case collprovider when 'c' then collcollate in ('C', 'POSIX')
+    when 'd' then (select case coalesce(to_jsonb(d) ->> 'datlocprovider', 'c') when 'c' then datcollate in ('C', 'POSIX') when 'b' then true end
+      from pg_database d where datname = current_database())
+    else collprovider = 'b' end from pg_collation where oid = c.attcollation)`
+
 /** The bits of `pg_trigger.tgtype`. */
 const [perRow, before, onInsert, onDelete, onUpdate] = [1, 2, 4, 8, 16]
 
@@ -137,7 +144,8 @@ const describeQuery = (
         or exists (select from pg_attribute a where a.attrelid = t.oid and a.attacl is not null)
         or exists (select from pg_policy where polrelid = t.oid and concat(polqual, polwithcheck) like '%:varattno 0 %')
         or exists (select from pg_depend where classid = 'pg_policy'::regclass and refclassid = 'pg_class'::regclass and refobjid = attrelid and refobjsubid = attnum),
-      'labels', array(select enumlabel from pg_enum where enumtypid = atttypid),
+      'labels', array(select enumlabel from pg_enum where enumtypid = atttypid order by enumsortorder),
+      'isBinary', ${hasBinaryCollation},
       'isExact', not exists (select from pg_collation where not collisdeterministic and oid = any(attcollation
         || array(select id from pg_index, unnest(indkey::int2[], indcollation::oid[]) k (n, id) where indrelid = attrelid and indisunique and n = attnum))),
       'indexColumnsMax', (select coalesce(max(indnatts), 0) from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])),
@@ -216,6 +224,7 @@ interface TableDescription {
     /** True if a domain, a policy, or the column privileges of a handler's role may refuse another value than the default. */
     readonly isDefaultGuarded: boolean
     readonly labels: readonly string[]
+    readonly isBinary?: boolean | null
     /** False if the column, or a unique index on it, may treat different strings as equal. */
     readonly isExact: boolean
     /** The number of columns of the widest index on this column. */
@@ -237,6 +246,7 @@ interface TableDescription {
 export const withoutNameChecks = (sql: string): string => sql.replace(/to_regclass\(.*?\) = \d+::oid and /g, '')
 
 export const tableCatalog: TableCatalog = {
+  sortsNullsLast: true,
   missesReplacedRows: ({ isLockable }) => isLockable === true,
 
   awaitPrepared: (database, tables) => runQuery(database, awaitPreparedSql(tables)),
@@ -350,8 +360,12 @@ function withoutPlainCast({ defaultSql, type }: TableDescription['columns'][numb
 
 function typeInTable(type: ValueType, { hasInheritors, isUtf8 }: TableDescription): ValueType {
   // Another encoding may lack a character, or count its bytes against the column's length.
-  const storeAscii: ValueType['store'] = (value) => (typeof value === 'string' && /[^\t-~]/.test(value) ? unknown : type.store(value))
-  return { ...type, store: isUtf8 ? type.store : storeAscii, fold: hasInheritors ? () => null : type.fold }
+  const isUncertain = (value: NonNull): boolean => typeof value === 'string' && /[^\t-~]/.test(value)
+  const asciiOnly: Partial<ValueType> = {
+    store: (value) => (isUncertain(value) ? unknown : type.store(value)),
+    rank: (value) => (isUncertain(value) ? null : (type.rank?.(value) ?? null)),
+  }
+  return { ...type, ...(isUtf8 ? {} : asciiOnly), fold: hasInheritors ? () => null : type.fold }
 }
 
 /**
@@ -367,11 +381,12 @@ const timestampMsMax = Date.UTC(10_000, 0, 1)
  */
 const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
 
-type TypeFacts = Pick<TableDescription['columns'][number], 'type' | 'labels' | 'isExact' | 'indexColumnsMax'>
+type TypeFacts = Pick<TableDescription['columns'][number], 'type' | 'labels' | 'isExact' | 'isBinary' | 'indexColumnsMax'>
 
 /** Returns the functions that predict how a column stores and compares values. `type` includes the length or the precision. */
-export function valueTypeOf({ type, labels, isExact, indexColumnsMax }: TypeFacts): ValueType {
-  if (labels.length > 0) return types.oneOf(labels)
+export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax }: TypeFacts): ValueType {
+  if (labels.length > 0)
+    return { ...types.oneOf(labels), rank: (value) => (labels.includes(value as string) ? labels.indexOf(value as string) : null) }
   const [first, second] = /\((.*)\)/.exec(type)?.[1]?.split(',').map(Number) ?? []
   const lengthMax = indexColumnsMax > 0 ? indexedLengthMax / indexColumnsMax : 1_000_000
   const fold = isExact ? undefined : (): null => null
@@ -390,7 +405,7 @@ export function valueTypeOf({ type, labels, isExact, indexColumnsMax }: TypeFact
       return types.boolean
     case 'text':
     case 'character varying':
-      return types.text(Math.min(first ?? lengthMax, lengthMax), fold)
+      return { ...types.text(Math.min(first ?? lengthMax, lengthMax), fold), ...(isBinary === true && { rank: codePointRank }) }
     case 'citext':
       return types.text(lengthMax, fold ?? foldCase)
     case 'uuid':

@@ -8,14 +8,16 @@ import { runQuery, columnSchemasOf, readsLastId, tableChangedError } from '../..
 import { nextIds } from '../../sql/id-reservation.ts'
 import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
+import { codePointRank, doubleRank, integerRank } from '../../sql/ranks.ts'
 import * as types from '../../sql/value-types.ts'
-import type { TableCatalog, TableSchema, ValueType } from '../../table-contract.ts'
+import type { NonNull, Rank, TableCatalog, TableSchema, ValueType } from '../../table-contract.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
-    const [version, columns, objects, indexes, parents, cascading, deferred] = await Promise.all([
+    const [version, [file], columns, objects, indexes, parents, cascading, deferred] = await Promise.all([
       versionOf(database),
+      database.sql`select encoding from pragma_encoding`,
       database.sql`select * from pragma_table_xinfo(${name}) where hidden <> 1`,
       database.sql`select type, sql from sqlite_master where tbl_name = ${name} collate nocase and sql is not null`,
       database.sql`select list.partial, list.origin, json_group_array(json_array(part.name, lower(part.coll))) as parts
@@ -54,7 +56,7 @@ export const tableCatalog: TableCatalog = {
       const isRowidColumn = isRowid && column['pk'] !== 0
       return {
         name: String(column['name']),
-        type: valueTypeOf(String(column['type']), collations.get(column['name'])),
+        type: valueTypeOf(String(column['type']), collations.get(column['name']), file?.['encoding'] === 'UTF-8'),
         isNotNull: column['notnull'] === 1 || column['pk'] !== 0,
         defaultSql: isRowidColumn ? 'rowid' : (column['dflt_value'] as string | null),
         isComputed: column['hidden'] !== 0,
@@ -181,18 +183,26 @@ const folds = new Map<unknown, (stored: string) => string>([
   ['nocase', (stored) => stored.replace(/[A-Z]/g, (letter) => letter.toLowerCase())],
 ])
 
+/** SQLite converts a larger integer to a double. */
+const int64Rank = (value: NonNull): Rank | null => (Math.abs(Number(value)) < 2 ** 63 ? integerRank(value) : null)
+
 /**
  * Maps a declared column type to a value type, following SQLite's affinity rules:
  * https://www.sqlite.org/datatype3.html#determination_of_column_affinity
  */
-function valueTypeOf(type: string, collation: string | undefined): ValueType {
+function valueTypeOf(type: string, collation: string | undefined, isUtf8: boolean): ValueType {
+  const textRank = collation === 'binary' && isUtf8 ? codePointRank : () => null
+  // A column with numeric affinity also holds doubles, and text that is no number, such as a date. Text is sorted after numbers.
+  const rank = (value: NonNull): Rank | null =>
+    typeof value === 'string' && /^(\d{4}-|[^\s\d.+-])/.test(value) ? textRank(value) : (doubleRank(value) ?? int64Rank(value))
   const withSqliteConversion = (stored: ValueType): ValueType =>
     types.withConversion(stored, (value) => (isDate(value) ? value.toISOString() : types.booleanAsNumber(value)))
-  if (/int/i.test(type)) return withSqliteConversion(types.signedInteger(64))
-  if (/char|clob|text/i.test(type)) return withSqliteConversion(types.text(lengthMax, folds.get(collation) ?? (() => null)))
+  const integerType = withSqliteConversion({ ...types.signedInteger(64), rank })
+  if (/int/i.test(type)) return integerType
+  if (/char|clob|text/i.test(type))
+    return withSqliteConversion({ ...types.text(lengthMax, folds.get(collation) ?? (() => null)), rank: textRank })
   if (/blob|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
   if (/real|floa|doub/i.test(type)) return types.double
-  const integerType = withSqliteConversion(types.signedInteger(64))
   // Do not predict sums for decimal columns. SQLite stores a fractional decimal as a double, so every addition is rounded.
-  return /dec|num|money/i.test(type) ? { store: integerType.store, fold: integerType.fold } : integerType
+  return /dec|num|money/i.test(type) ? { store: integerType.store, fold: integerType.fold, rank } : integerType
 }
