@@ -13,7 +13,12 @@ import { build } from 'rolldown'
  * These files are copied instead of bundled, because they need their own `require` or `__filename`. `here.cjs` must stay
  * last, because `setup.mjs` takes that file as the mark of a complete build.
  */
-const copiedFiles = ['connections/sqlite/require-library.cjs', 'home/sqlite/backup/page-check.cjs', 'process/here.cjs']
+const copiedFiles = [
+  'connections/sqlite/require-library.cjs',
+  'home/sqlite/backup/page-check.cjs',
+  'orm/require-drizzle-codecs.cjs',
+  'process/here.cjs',
+]
 const processes = ['process/owner-main', 'process/reader-main', 'process/performer-main']
 
 process.chdir(process.argv[2] ?? '.')

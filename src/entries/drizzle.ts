@@ -1,2 +1,2 @@
 /** `headrace/drizzle`: Drizzle inside commands and queries. Needs the package `drizzle-orm`. */
-export { type DrizzleClient, type DrizzleOptions, drizzleFor, type SqliteRunResult } from '../orm/drizzle.ts'
+export { type DrizzleClient, type DrizzleOptions, type DrizzleRelationsOptions, drizzleFor, type SqliteRunResult } from '../orm/drizzle.ts'

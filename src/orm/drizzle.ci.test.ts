@@ -1,26 +1,27 @@
 /** Runs the same Drizzle code on Drizzle's own driver and inside commands, on two equal databases, and compares the results. */
-import { asc, count, createTableRelationsHelpers, eq, extractTablesRelationalConfig, inArray, sql, sum } from 'drizzle-orm'
-import { BetterSQLiteSession } from 'drizzle-orm/better-sqlite3/session'
+import { asc, count, eq, inArray, sql, sum, TransactionRollbackError } from 'drizzle-orm'
 import { drizzle as onMysql } from 'drizzle-orm/mysql2'
 import { type NodePgDatabase, drizzle as onPostgres } from 'drizzle-orm/node-postgres'
-import { BaseSQLiteDatabase, SQLiteSyncDialect } from 'drizzle-orm/sqlite-core'
 import Libsql from 'libsql'
 import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import type { ReadDatabase } from '../databases/contract.ts'
 import { drizzleFor } from '../entries/drizzle.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { blogSchema, blogSql } from './test-support/blog-tables.ts'
+import { blogOptions, blogSql, blogTables } from './test-support/blog-tables.ts'
+import { onSqlite } from './test-support/drizzle-on-sqlite.ts'
+import { isDrizzle1 } from './test-support/drizzle-version.ts'
 import { ormEngines, type Shop, startShop, type Untyped } from './test-support/shop.ts'
 
-type Client = NodePgDatabase<ReturnType<typeof blogSchema>>
+type Schema = ReturnType<typeof blogOptions>['schema']
+type Client = NodePgDatabase<Schema>
 
 for (const { engine, title, isMissing } of ormEngines) {
-  describe.skipIf(isMissing)(`Drizzle on ${title}`, () => {
-    const schema = blogSchema(engine)
-    const { author, post } = schema
-    const options = { schema, casing: 'snake_case', mode: 'planetscale' } as const
+  describe.skipIf(isMissing)(`Drizzle ${isDrizzle1 ? '1.0' : '0.45'} on ${title}`, () => {
+    const { author, post } = blogTables(engine)
+    const options = blogOptions({ author, post })
     let shop: Shop
-    let orm: ReturnType<typeof drizzleFor<typeof schema>>
+    let orm: ReturnType<typeof drizzleFor<Schema>>
     let own: Client
     let closeOwn: () => unknown
 
@@ -30,21 +31,13 @@ for (const { engine, title, isMissing } of ormEngines) {
       if (engine === 'sqlite') {
         // `libsql` has the interface of `better-sqlite3`, and installs without a compiler.
         const file = new Libsql(shop.twin)
-        const dialect = new SQLiteSyncDialect(options)
-        const { tables, tableNamesMap } = extractTablesRelationalConfig(schema, createTableRelationsHelpers)
-        const relational = { fullSchema: schema, schema: tables, tableNamesMap }
-        own = new BaseSQLiteDatabase(
-          'sync',
-          dialect,
-          new BetterSQLiteSession(file as never, dialect, relational) as never,
-          relational,
-        ) as never
+        own = onSqlite(file, options)
         closeOwn = () => file.close()
         return
       }
       const client =
         engine === 'mysql'
-          ? onMysql(mysql2.createPool({ uri: shop.twin, supportBigNumbers: true }), options)
+          ? onMysql({ client: mysql2.createPool({ uri: shop.twin, supportBigNumbers: true }), ...options })
           : onPostgres(shop.twin, options)
       own = client as never
       closeOwn = () => client.$client.end()
@@ -100,19 +93,23 @@ for (const { engine, title, isMissing } of ormEngines) {
       expect(pairs).toEqual([1, 2].map((id) => ({ post: id, author: 2 })))
     })
 
+    const byId = (id: number): Untyped => (isDrizzle1 ? { id } : eq(post.id, id))
+    // MariaDB lacks lateral joins, and Drizzle 1.0 writes every relation as one.
+    const hasRelations = !(isDrizzle1 && engine === 'mysql')
     const relational = async (db: Client) => [
       await db.query.author.findMany({
-        with: { posts: { columns: { id: true, title: true, at: true, state: true } } },
-        orderBy: asc(author.id),
+        with: hasRelations ? { posts: { columns: { id: true, title: true, at: true, state: true } } } : {},
+        orderBy: (isDrizzle1 ? { id: 'asc' } : asc(author.id)) as Untyped,
       }),
       // MariaDB cannot run the subquery that Drizzle writes for a relation to one row.
-      await db.query.post.findFirst({ where: eq(post.id, 1), with: engine === 'mysql' ? {} : { author: true } }),
-      await db.query.post.findFirst({ where: eq(post.id, 99) }),
+      await db.query.post.findFirst({ where: byId(1), with: engine === 'mysql' ? {} : { author: true } }),
+      await db.query.post.findFirst({ where: byId(99) }),
     ]
 
     it('runs relational queries, in a command and in a query', async () => {
       const expected = await compare(relational)
-      expect(expected[0]).toMatchObject([{ posts: [] }, { name: 'bob', posts: [{ state: 'live' }, { state: null }] }])
+      expect(expected[1]).toMatchObject({ at: values.at })
+      if (hasRelations) expect(expected[0]).toMatchObject([{ posts: [] }, { name: 'bob', posts: [{ state: 'live' }, { state: null }] }])
       expect(await shop.inQuery((database) => relational(orm(database)))).toStrictEqual(expected)
     })
 
@@ -133,6 +130,43 @@ for (const { engine, title, isMissing } of ormEngines) {
         ]
       }))
 
+    it('converts the values of raw SQL, and of SQL inside a query builder', () =>
+      compare(async (db) => {
+        const raw = sql`select day, at, zoned, price, views, meta from post where id = 1`
+        const rawResult: Untyped = await (engine === 'sqlite' ? (db as Untyped).get(raw) : db.execute(raw))
+        return [
+          await db.select({ day: sql`day`, at: sql`at`, price: sql`price`, views: sql`views` }).from(post).where(eq(post.id, 1)),
+          engine === 'sqlite' ? { ...rawResult, _metadata: null } : engine === 'mysql' ? rawResult[0] : rawResult.rows,
+        ]
+      }))
+
+    it('reads the tables of a schema without relations, and tells the logger', async () => {
+      const logged: string[] = []
+      const plain = drizzleFor(shop.handle, { schema: { author }, logger: { logQuery: (text) => logged.push(text) } })
+      expect(await shop.inQuery(async (database) => plain(database).query.author.findMany())).toHaveLength(2)
+      expect(logged).toEqual([expect.stringContaining('author')])
+    })
+
+    if (isDrizzle1)
+      it("passes on the options 'jit', 'codecs' and 'paramsInErrors'", async () => {
+        const codecs = { text: { normalize: (text: string) => text.toUpperCase() } }
+        const custom: typeof orm = drizzleFor(shop.handle, { ...options, jit: true, codecs, paramsInErrors: true } as never)
+        const names = (database: ReadDatabase) => custom(database).select({ name: author.name }).from(author)
+        expect(await shop.inQuery(async (database) => names(database).orderBy(author.id))).toEqual([{ name: 'ANN' }, { name: 'BOB' }])
+        const failed = await shop.inQuery((database) =>
+          names(database)
+            .where(sql`nosuch = ${7}`)
+            .catch(({ params }) => params),
+        )
+        expect(failed).toEqual([7])
+      })
+
+    if (engine === 'mysql')
+      it('refuses iterator()', async () => {
+        const first = async (database: ReadDatabase) => (orm(database).select().from(author) as Untyped).iterator().next()
+        await expect(shop.inQuery(first)).rejects.toThrow('iterator() is not available')
+      })
+
     it('reports the counts of changed rows', async () => {
       const counts = await compare(async (db) => [
         countsOf(await db.insert(author).values([{ name: 'cy' }, { name: 'di' }])),
@@ -151,6 +185,19 @@ for (const { engine, title, isMissing } of ormEngines) {
       expect(inserted).toEqual([{ id: 5 }, { id: 6 }])
     })
 
+    it('runs the result of toSQL() on the database', async () => {
+      const written = { ...values, id: 50 }
+      const [title, row] = await shop.inCommand(async (database) => {
+        await database.run(own.insert(post).values(written).toSQL())
+        return [
+          await database.run(own.select({ title: post.title }).from(post).where(eq(post.id, 50)).toSQL()),
+          await orm(database).select().from(post).where(eq(post.id, 50)),
+        ]
+      })
+      expect(title).toEqual([{ title: values.title }])
+      expect(row).toMatchObject([{ ...written, price: expect.stringMatching(/^12.5/) }])
+    })
+
     it('undoes a transaction that calls rollback(), and keeps the enclosing one', async () => {
       await shop.inCommand((database) =>
         orm(database).transaction(async (outer) => {
@@ -161,7 +208,7 @@ for (const { engine, title, isMissing } of ormEngines) {
             await tx.insert(author).values({ name: 'undone' })
             tx.rollback()
           })
-          await expect(inner).rejects.toThrow('Rollback')
+          await expect(inner).rejects.toThrow(TransactionRollbackError)
           await expect(ended.insert(author).values({ name: 'undone' })).rejects.toMatchObject({ cause: { code: 'transaction-closed' } })
         }),
       )
@@ -183,8 +230,19 @@ for (const { engine, title, isMissing } of ormEngines) {
 
 it('refuses a schema for another engine, an unknown option, and a declaration instead of a database', () => {
   const handle = sqlite('shop')
-  expect(() => drizzleFor(handle, { schema: blogSchema('postgres') })).toThrow('sqliteTable()')
+  expect(() => drizzleFor(handle, { schema: blogTables('postgres') })).toThrow('sqliteTable()')
+  expect(() => drizzleFor(handle, blogOptions(blogTables('postgres')))).toThrow('sqliteTable()')
   expect(() => drizzleFor(handle, undefined as never)).toThrow("the option 'schema'")
-  expect(() => drizzleFor(handle, { schema: blogSchema('sqlite'), cache: {} } as never)).toThrow('cache')
-  expect(() => drizzleFor(handle, { schema: blogSchema('sqlite') })(handle as never)).toThrow('orm(databases.shop)')
+  expect(() => drizzleFor(handle, { schema: blogTables('sqlite'), cache: {} } as never)).toThrow('cache')
+  expect(() => drizzleFor(handle, { schema: blogTables('sqlite') })(handle as never)).toThrow('orm(databases.shop)')
+})
+
+it('refuses the options of the other version of Drizzle', () => {
+  const schema = blogTables('sqlite')
+  const setUp = (options: object) => () => drizzleFor(sqlite('shop'), options as never)
+  if (!isDrizzle1) return expect(setUp({ relations: {} })).toThrow("no option 'relations'")
+  expect(setUp({ schema, casing: 'snake_case' })).toThrow('snakeCase.table()')
+  expect(setUp({ schema, mode: 'planetscale' })).toThrow("no option 'mode'")
+  expect(setUp({ ...blogOptions(schema), schema })).toThrow("Remove the option 'schema'")
+  expect(setUp({ relations: schema })).toThrow('defineRelations()')
 })

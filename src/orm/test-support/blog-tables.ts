@@ -1,8 +1,10 @@
 /** The tables on which the tests compare an ORM with its own driver, as SQL and as a Drizzle schema for each engine. */
-import { relations } from 'drizzle-orm'
+import * as drizzle from 'drizzle-orm'
 import * as my from 'drizzle-orm/mysql-core'
 import * as pg from 'drizzle-orm/pg-core'
 import * as lite from 'drizzle-orm/sqlite-core'
+import { isDrizzle1 } from './drizzle-version.ts'
+import type { Untyped } from './shop.ts'
 
 export const blogSql = {
   postgres: `
@@ -21,13 +23,18 @@ export const blogSql = {
       price numeric, views integer, is_top integer, cover blob, day text, at integer, zoned integer)`,
 }
 
+// In Drizzle 1.0 the casing belongs to a table. Before, it was an option of the client.
+const pgTable: typeof pg.pgTable = isDrizzle1 ? (pg as Untyped).snakeCase.table : pg.pgTable
+const mysqlTable: typeof my.mysqlTable = isDrizzle1 ? (my as Untyped).snakeCase.table : my.mysqlTable
+const sqliteTable: typeof lite.sqliteTable = isDrizzle1 ? (lite as Untyped).snakeCase.table : lite.sqliteTable
+
 const states = ['draft', 'live'] as const
 const bytes = (type: string) => ({ dataType: () => type })
 
 function postgresTables() {
   const state = pg.pgEnum('state', states)
-  const author = pg.pgTable('author', { id: pg.serial().primaryKey(), name: pg.text().notNull() })
-  const post = pg.pgTable('post', {
+  const author = pgTable('author', { id: pg.serial().primaryKey(), name: pg.text().notNull() })
+  const post = pgTable('post', {
     id: pg.serial().primaryKey(),
     authorId: pg.integer(),
     title: pg.text(),
@@ -48,8 +55,8 @@ function postgresTables() {
 }
 
 function mysqlTables() {
-  const author = my.mysqlTable('author', { id: my.int().autoincrement().primaryKey(), name: my.text().notNull() })
-  const post = my.mysqlTable('post', {
+  const author = mysqlTable('author', { id: my.int().autoincrement().primaryKey(), name: my.text().notNull() })
+  const post = mysqlTable('post', {
     id: my.int().autoincrement().primaryKey(),
     authorId: my.int(),
     title: my.text(),
@@ -68,8 +75,8 @@ function mysqlTables() {
 }
 
 function sqliteTables() {
-  const author = lite.sqliteTable('author', { id: lite.integer().primaryKey(), name: lite.text().notNull() })
-  const post = lite.sqliteTable('post', {
+  const author = sqliteTable('author', { id: lite.integer().primaryKey(), name: lite.text().notNull() })
+  const post = sqliteTable('post', {
     id: lite.integer().primaryKey(),
     authorId: lite.integer(),
     title: lite.text(),
@@ -89,13 +96,26 @@ function sqliteTables() {
 
 type Tables = ReturnType<typeof postgresTables>
 
-/** Returns the schema for an engine. It has the type of the PostgreSQL schema, so that one test can run on every engine. */
-export function blogSchema(engine: keyof typeof blogSql) {
-  const { author, post } = { postgres: postgresTables, mysql: mysqlTables, sqlite: sqliteTables }[engine]() as Tables
-  return {
+/** Returns the tables for an engine. They have the types of the PostgreSQL tables, so that one test can run on every engine. */
+export const blogTables = (engine: keyof typeof blogSql) =>
+  ({ postgres: postgresTables, mysql: mysqlTables, sqlite: sqliteTables })[engine]() as Tables
+
+/** Returns the options of a client for the tables and their relations. They have the type of the options for Drizzle 0.x. */
+export const blogOptions = (tables: Tables): ReturnType<typeof optionsIn0> => (isDrizzle1 ? optionsIn1(tables) : optionsIn0(tables))
+
+function optionsIn0({ author, post }: Tables) {
+  const schema = {
     author,
     post,
-    authorRelations: relations(author, ({ many }) => ({ posts: many(post) })),
-    postRelations: relations(post, ({ one }) => ({ author: one(author, { fields: [post.authorId], references: [author.id] }) })),
+    authorRelations: drizzle.relations(author, ({ many }) => ({ posts: many(post) })),
+    postRelations: drizzle.relations(post, ({ one }) => ({ author: one(author, { fields: [post.authorId], references: [author.id] }) })),
   }
+  return { schema, casing: 'snake_case', mode: 'planetscale' } as const
 }
+
+const optionsIn1 = (tables: Tables): Untyped => ({
+  relations: (drizzle as Untyped).defineRelations(tables, (r: Untyped) => ({
+    author: { posts: r.many.post() },
+    post: { author: r.one.author({ from: r.post.authorId, to: r.author.id }) },
+  })),
+})

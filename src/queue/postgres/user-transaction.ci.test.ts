@@ -1,6 +1,7 @@
 /** Tests publishing inside the user's own transaction, with several popular PostgreSQL clients. */
 import { sql } from 'drizzle-orm'
 import { drizzle } from 'drizzle-orm/node-postgres'
+import { drizzle as drizzle1 } from 'drizzle-orm-1/node-postgres'
 import { Kysely, PostgresDialect } from 'kysely'
 import pg from 'pg'
 import postgres from 'postgres'
@@ -56,9 +57,14 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
         await transaction.insertInto('orders').values({ id }).execute()
         await end(transaction)
       }),
-    'Drizzle': (id, end) =>
-      drizzle(pool).transaction(async (transaction) => {
+    'Drizzle-0.45': (id, end) =>
+      drizzle({ client: pool }).transaction(async (transaction) => {
         await transaction.execute(sql`insert into orders (id) values (${id})`)
+        await end(transaction)
+      }),
+    'Drizzle-1.0': (id, end) =>
+      drizzle1({ client: pool }).transaction(async (transaction) => {
+        await transaction.execute(`insert into orders (id) values ('${id}')`)
         await end(transaction)
       }),
     'postgres.js': (id, end) =>
@@ -104,7 +110,14 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     const topic = await queue.declare(name, { partitions: 1, messagesMax })
     const client = await pool.connect()
     onTestFinished(() => client.release())
-    const slips: unknown[] = [pool, client, other, drizzle(pool), new Kysely({ dialect: new PostgresDialect({ pool }) })]
+    const slips: unknown[] = [
+      pool,
+      client,
+      other,
+      drizzle({ client: pool }),
+      drizzle1({ client: pool }),
+      new Kysely({ dialect: new PostgresDialect({ pool }) }),
+    ]
     for (const [kind, begin] of Object.entries(clients)) await begin(`${name}-${kind}`, async (ended) => void slips.push(ended))
     for (const transaction of slips)
       await expect(queue.producer.publish(name, 1, { key: 'a', transaction })).rejects.toMatchObject({
@@ -198,7 +211,7 @@ describe.skipIf(missing !== null)(`publishing within a transaction${missing === 
     await expect(queue.producer.publish('placed', 1, { transaction: {} })).rejects.toMatchObject({ code: 'option-invalid' })
     const elsewhere = new pg.Client({ connectionString: await newDatabase('postgres') })
     await elsewhere.connect()
-    for (const transaction of [elsewhere, drizzle(elsewhere)])
+    for (const transaction of [elsewhere, drizzle({ client: elsewhere }), drizzle1({ client: elsewhere })])
       await expect(queue.producer.publish('placed', 1, { transaction })).rejects.toMatchObject({ code: 'tables-missing' })
     await elsewhere.end()
   })

@@ -1,0 +1,1 @@
+import './drizzle.ci.test.ts?drizzle-1'

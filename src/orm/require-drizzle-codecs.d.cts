@@ -1,0 +1,1 @@
+export function requireDrizzleCodecs(engine: 'postgres' | 'mysql' | 'sqlite'): object
