@@ -42,7 +42,10 @@ export { query } from './app/query.ts'
 export type { Rate, Rates } from './app/rate-limits.ts'
 export type { Schedule } from './app/schedule.ts'
 export type {
+  Comparison,
+  FindOptions,
   KeylessTable,
+  OrderBy,
   Table,
   TableAppender,
   TableKey,
@@ -52,6 +55,7 @@ export type {
   Tables,
   TableWriter,
   TableWriters,
+  Where,
 } from './app/table.ts'
 export { table } from './app/table.ts'
 export type {

@@ -153,13 +153,12 @@ const expire = command('ticket.expire', {
   internal: true,
   tables: { events, tickets },
   async run({ input: { event, buyer }, acceptedAt, tables: { events, tickets } }) {
-    const [sale, ticket, waiting] = await Promise.all([
+    const [sale, ticket, [next]] = await Promise.all([
       events.get(event),
       tickets.get({ event, buyer }),
-      tickets.find({ event, state: 'waiting' }),
+      tickets.find({ event, state: 'waiting' }, { orderBy: { place: 'asc' }, limit: 1 }),
     ])
     tickets.delete({ event, buyer })
-    const [next] = waiting.toSorted((a, b) => a.place - b.place)
     if (sale?.state !== 'on-sale' || next === undefined) {
       events.add(event, { free: 1 })
       return accept()

@@ -29,7 +29,7 @@ describe('a wrong argument fails its command', () => {
     const { batch } = await startSteps({ items })
     await expectMessages(batch, [
       [({ items }) => items.get(1, 2), "table-misused: get() on the table 'item' got too many arguments"],
-      [({ items }) => items.find({ n: 1 }, { limit: 1 }), 'Sort or slice the returned rows'],
+      [({ items }) => items.find({ n: 1 }, {}, 1), 'It takes the conditions and { orderBy, limit, after }'],
       [({ items }) => items.nextId(5), 'Call it once for each id'],
       [({ items }) => items.insert(row, { onConflict: 'ignore' }), 'use upsert() if the row may exist'],
       [({ items }) => items.upsert(row, true), 'needs its options as an object'],
@@ -140,7 +140,7 @@ describe('a wrong return value is refused', () => {
       [{ key: () => ['item:1'], load: () => 1 }, "key() of query 'wrong0' returned a list"],
       [{ key: failing, load: () => 1 }, 'returned a promise'],
       [{ load: (_: null, { items }: Parameters<Step>[0]) => ({ item: items.get(1) }) }, 'Await the promise'],
-      [{ load: (_: null, { items }: Parameters<Step>[0]) => items.find({ n: 1 }, { limit: 1 }) }, 'too many arguments'],
+      [{ load: (_: null, { items }: Parameters<Step>[0]) => items.find({ n: 1 }, {}, 1) }, 'too many arguments'],
     ] as const
     const queries = cases.map(([definition], index) => query(`wrong${index}`, { input, tables: { items }, ...definition }))
     const commands = [command('touch', { input, key: () => 1, tables: { items }, run: () => accept() })]

@@ -53,6 +53,31 @@ describe('tables', () => {
     table<Member>(shop, 'member').key('id')
   })
 
+  it('give types to conditions, orders and counts', () => {
+    query('a', {
+      input: z.object({}),
+      tables: { members, notes: table<{ id: number; text: string | null }>(shop, 'note').key('id') },
+      async load(_, { members, notes }) {
+        const page = await members.find(
+          { room: 1, unread: { gt: 0, not: 5 }, who: { in: ['ann'] } },
+          { orderBy: { unread: 'desc' }, limit: 2 },
+        )
+        await members.find({}, { orderBy: [{ unread: 'desc' }, { who: 'asc' }], limit: 2, after: page.at(-1) })
+        expectTypeOf(await notes.count({ text: null })).toEqualTypeOf<number>()
+        // @ts-expect-error unread is a number
+        await members.count({ unread: { gte: '1' } })
+        // @ts-expect-error unread is never null
+        await members.find({ unread: null })
+        // @ts-expect-error there is no such operator
+        await members.find({ who: { contains: 'a' } })
+        // @ts-expect-error there is no such column
+        await members.find({ room: 1 }, { orderBy: { read: 'asc' } })
+        // @ts-expect-error half of a key
+        await members.find({ room: 1 }, { after: { who: 'ann' } })
+      },
+    })
+  })
+
   it('accept any column if they have no type argument', () => {
     command('a', {
       ...common,

@@ -42,6 +42,32 @@ export type TableKey<R, Key extends keyof R, All = Key> = Key extends unknown
     : Pick<R, All & keyof R>
   : never
 
+/** Compares a column with values. A row whose column is null passes none of these comparisons. */
+export interface Comparison<Value> {
+  readonly gt?: Value
+  readonly gte?: Value
+  readonly lt?: Value
+  readonly lte?: Value
+  /** `not: null` matches every row that has a value. */
+  readonly not?: Value | null
+  /** At most 1,000 values. */
+  readonly in?: readonly Value[]
+}
+
+/** The conditions that a row must all meet: for each column a value, null, or comparisons. */
+export type Where<R> = { readonly [Column in keyof R]?: R[Column] | Comparison<NonNullable<R[Column]>> }
+
+export type OrderBy<R> = { readonly [Column in keyof R]?: 'asc' | 'desc' }
+
+export interface FindOptions<R, Key extends keyof R = never> {
+  /** The columns to sort by, in the database's order. The key breaks ties, ascending. */
+  readonly orderBy?: OrderBy<R> | readonly OrderBy<R>[] | undefined
+  /** The maximum number of rows, up to 10,000. */
+  readonly limit?: number | undefined
+  /** The last row of the previous page. It needs the key and the columns of `orderBy`. */
+  readonly after?: Readonly<Partial<R> & Pick<R, Key>> | null | undefined
+}
+
 /** The read methods of a table, which are available to queries and commands. */
 export interface TableReader<R, Key extends keyof R> {
   /**
@@ -49,8 +75,21 @@ export interface TableReader<R, Key extends keyof R> {
    * commit, unless the table is declared as `readOnly`.
    */
   get(key: TableKey<R, Key>): Promise<Readonly<R> | null>
-  /** Reads all rows whose columns equal these values, ordered by key. Fails if more than 10,000 rows match. */
-  find(where: { readonly [Column in keyof R]?: NonNullable<R[Column]> }): Promise<Readonly<R>[]>
+  /**
+   * Reads the rows that meet the conditions, by default in the order of their keys. In a command, it locks them like `get`.
+   * Without a limit, it fails if more than 10,000 rows match.
+   *
+   *   bids.find({ lotId, bidderId: { not: leader } }, { orderBy: { amount: 'desc' }, limit: 2 })
+   */
+  find(where: Where<R>, options?: FindOptions<R, Key>): Promise<Readonly<R>[]>
+  /** This form lets `find` be passed to `map`. */
+  find(where: Where<R>): Promise<Readonly<R>[]>
+  /**
+   * Counts the rows that meet the conditions, and locks none of them.
+   *
+   *   bids.count({ bidderId, createdAt: { gte: hourAgo } })
+   */
+  count(where?: Where<R>): Promise<number>
 }
 
 /** The methods that a command can call on a table without a key. */

@@ -1,28 +1,20 @@
 /**
  * Holds the rows of one table in the row cache (`row-cache.ts`), and remembers in which wave each was read and locked.
  *
- * Rows are never changed in place, so a read is still current if and only if the cache returns the same object for it.
+ * Rows are never changed in place, so a read is still current if and only if the cache returns the same objects for it.
  *
- * A locked row cannot change. But another transaction can add to the result of a `find`, insert a missing row, or change
+ * A locked row cannot change. But another transaction can change the result of a `find` or a `count`, insert a missing row, or change
  * a `readOnly` table, while it holds a lock that the handler then waits for. Such a result is therefore *fresh* only if
  * it was read in a later wave than the locks that the handler has awaited. Otherwise it is read again. The same goes for an id
  * from `nextId`, because the other transaction may have inserted a higher one.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, reliesOnLocks } from './bound-table.ts'
+import { CachedSelections } from './cached-selections.ts'
 import { idOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
-import { sortByKey } from './key-order.ts'
-import { hasUnknown, type Lookup, type LookupResult, matchIdOf, sortReservations, statementOf, textOf } from './lookups.ts'
+import { hasUnknown, type Lookup, type LookupResult, sortReservations, textOf } from './lookups.ts'
 import type { Write } from './row-writes.ts'
-import { findRowsMax } from './table-handle.ts'
-
-/** The cached results of `find` calls that filter by the same columns. Each result contains all rows that match its filter. */
-interface Index {
-  readonly columns: readonly string[]
-  readonly groups: Map<string, { readonly ids: Set<string>; sorted: readonly PredictedRow[] | null; readAt: number }>
-}
 
 /** `reservedAt` is a wave. */
 interface ReservedId {
@@ -30,25 +22,17 @@ interface ReservedId {
   readonly reservedAt: number
 }
 
-type StoredResult = Row | readonly Row[] | null
-
 export class CachedTable {
   /** The cached rows, keyed by row id. Null means that the row is known not to exist. */
   readonly rows = new Map<string, PredictedRow | null>()
-  readonly indexes = new Map<string, Index>()
-  /**
-   * The results of lookups whose conditions only the database can evaluate, keyed by the text of the lookup. Any write
-   * to the table clears them.
-   */
-  readonly verbatim = new Map<string, { readonly found: StoredResult; readonly readAt: number }>()
+  readonly selections: CachedSelections
+  /** The results of `get` for keys that only the database can compare, by the text of the lookup. Any write to the table clears them. */
+  readonly verbatim = new Map<string, { readonly found: Row | null; readonly readAt: number }>()
   /** The row id that was reserved for each `nextId` call of a handler, keyed by the call's `Lookup.id`, in the order of the commands. */
   readonly ids = new Map<string, ReservedId>()
   requested: Lookup[] = []
-  /**
-   * The kinds of row lookups that must not be combined, so each lookup gets its own statement. A kind is added when the
-   * rows that a combined statement returned could not be matched to the individual lookups.
-   */
-  readonly readAlone = new Set<string>()
+  /** True once the rows of a shared statement could not be matched to their keys. Each `get` then has its own statement. */
+  readsAlone = false
   /** The inverse of `ids`, as `addIds` has left it. */
   readonly #callsById = new Map<unknown, string>()
   /** The last key of `ids`, as `addIds` has left it. */
@@ -59,29 +43,41 @@ export class CachedTable {
   readonly #readAt = new Map<string, number>()
   /** The keys that were deleted without a lock, so that they may or may not have had a row. */
   readonly #deletedUnread = new Set<string>()
+  /** The rows that the segment has inserted without a lock on their key. */
+  readonly #created = new Set<string>()
+  /** The rows from `find` that only the database can tell apart, by their spelling. They are kept for the identity of their objects. */
+  readonly #unnamedRows = new Map<string, Row>()
   readonly #table: BoundTable
-  readonly #onIndexDropped: () => void
 
-  constructor(table: BoundTable, onIndexDropped: () => void) {
+  constructor(table: BoundTable) {
     this.#table = table
-    this.#onIndexDropped = onIndexDropped
+    this.selections = new CachedSelections(table)
   }
 
   /** Returns the cached result of a lookup, or undefined if the rows must first be read from the database. */
   peek(lookup: Lookup): LookupResult | undefined {
-    const { kind, id } = lookup
+    const { kind, id, filter } = lookup
+    if (filter !== null) return this.selections.peek(filter)?.found
     if (kind === 'id') return this.ids.get(id as string)?.id
-    const found = id === null ? undefined : kind === 'get' ? this.rows.get(id) : this.#rowsOfGroup(lookup, id)
+    const found = id === null ? undefined : this.rows.get(id)
     return found !== undefined || this.verbatim.size === 0 ? found : this.verbatim.get(textOf(lookup))?.found
   }
 
-  isFresh(lookup: Lookup, found: LookupResult): boolean {
-    const { kind, columns, id, after } = lookup
+  /** Returns false also if the result is not cached. */
+  isFresh(lookup: Lookup): boolean {
+    const { kind, id, filter, after } = lookup
+    if (filter !== null) return (this.selections.peek(filter)?.readAt ?? 0) > after
     if (kind === 'id') return (this.ids.get(id as string)?.reservedAt ?? 0) > after
-    if (after === 0 || (kind === 'get' && found !== null && this.#table.isWritable)) return true
-    if (kind === 'get' && id !== null && this.rows.has(id)) return this.isLocked(id) || (this.#readAt.get(id) ?? 0) > after
-    const group = kind === 'find' && id !== null ? this.indexes.get(columns.join())?.groups.get(id) : undefined
-    return ((group ?? this.verbatim.get(textOf(lookup)))?.readAt ?? 0) > after
+    const found = this.peek(lookup)
+    if (found === undefined) return false
+    if (after === 0 || (found !== null && this.#table.isWritable)) return true
+    if (id !== null && this.rows.has(id)) return this.isLocked(id) || (this.#readAt.get(id) ?? 0) > after
+    return (this.verbatim.get(textOf(lookup))?.readAt ?? 0) > after
+  }
+
+  /** Returns the wave since which no other transaction can have changed the row. */
+  unchangedSince(id: string): number {
+    return this.#table.isSerializable || this.#created.has(id) ? 0 : (this.#lockedAt.get(id) ?? Number.POSITIVE_INFINITY)
   }
 
   isLocked(id: string): boolean {
@@ -93,7 +89,7 @@ export class CachedTable {
    * Until then, another transaction can insert that row, use its lock, and delete it again.
    */
   lockWaveOf({ kind, id }: Lookup, found: LookupResult): number {
-    if (kind === 'id' || found === null || !this.#table.isWritable) return 0
+    if (typeof found !== 'object' || found === null || !this.#table.isWritable) return 0
     if (kind === 'find')
       return (found as PredictedRow[]).reduce((last, row) => Math.max(last, this.#lockedAt.get(nameOf(this.#table, row)) ?? 0), 0)
     return this.#lockedAt.get(id !== null && this.verbatim.size === 0 ? id : nameOf(this.#table, found as PredictedRow)) ?? 0
@@ -107,6 +103,7 @@ export class CachedTable {
     if (method === 'delete') this.#deletedUnread.add(id)
     // An upsert that changes no column may leave a stored row unlocked.
     if (!createsRows || (method === 'upsert' && this.rows.get(id) !== null)) return
+    this.#created.add(id)
     this.#lockedAt.set(id, this.#deletedUnread.has(id) || (reliesOnLocks(this.#table) && !isNewId) ? wave : 0)
   }
 
@@ -155,50 +152,49 @@ export class CachedTable {
     return call !== undefined && this.ids.has(call) ? Number.parseInt(call, 10) : null
   }
 
-  put(id: string, row: PredictedRow | null): void {
-    const before = this.rows.get(id)
-    this.rows.set(id, row)
-    for (const [name, { columns, groups }] of this.indexes) {
-      const [from, to] = [matchIdOf(this.#table, columns, before), matchIdOf(this.#table, columns, row)]
-      if (to === null) this.dropIndex(name)
-      const [left, entered] = [from, to].map((each) => (typeof each === 'string' ? groups.get(each) : undefined))
-      left?.ids.delete(id)
-      entered?.ids.add(id)
-      for (const group of [left, entered]) if (group !== undefined) group.sorted = null
-    }
-  }
-
-  dropIndex(name: string): void {
-    this.indexes.delete(name)
-    this.#onIndexDropped()
+  /** Removes the row, and the lists that have it. */
+  evict(id: string): void {
+    const row = this.rows.get(id) ?? null
+    if (row !== null) this.selections.forget(id, row)
+    this.rows.delete(id)
   }
 
   clear(): void {
     this.rows.clear()
-    this.indexes.clear()
+    this.selections.clear()
     this.verbatim.clear()
     this.ids.clear()
   }
 
-  /** Stores the rows that one statement has read for these lookups. Keeps each cached object that is still right. */
+  /** Stores the rows that one statement has read for these calls of `get`. Keeps each cached object that is still right. */
   store(lookups: readonly Lookup[], rows: Row[], wave: number): void {
+    const ids = this.#receive(rows, wave)
+    const wanted = new Set(lookups.map(({ id }) => id))
+    if (!wanted.has(null) && ids.every((id) => wanted.has(id))) {
+      for (const [index, row] of rows.entries()) this.#storeRow(ids[index] as string, row, wave)
+      for (const id of ids) wanted.delete(id)
+      for (const id of wanted) this.#storeRow(id as string, null, wave)
+    } else if (lookups.length > 1) this.readsAlone = true
+    else this.#storeVerbatim(lookups[0] as Lookup, rows[0] ?? null, wave)
+  }
+
+  /** Stores the rows that a `find` has read, and returns their cached objects. */
+  storeFound(rows: readonly Row[], wave: number): PredictedRow[] {
+    const ids = this.#receive(rows, wave)
+    const areNamed = !ids.includes(null) && new Set(ids).size === ids.length
+    return rows.map((row, index) => {
+      if (!areNamed) return entryOf(this.#unnamedRows, spellingOf(Object.keys(row), row), () => row)
+      this.#storeRow(ids[index] as string, row, wave)
+      return this.rows.get(ids[index] as string) as PredictedRow
+    })
+  }
+
+  /** Records the locks of rows that were read, and returns their ids. */
+  #receive(rows: readonly Row[], wave: number): (string | null)[] {
     const table = this.#table
-    const [first] = lookups as [Lookup]
-    const { kind, columns } = first
     const ids = rows.map((row) => idOf(table, table.key, row))
     if (table.isWritable) for (const [index, row] of rows.entries()) this.#recordLock(nameOf(table, row, ids[index]), wave)
-    const wanted = new Set(lookups.map(({ id }) => id))
-    const matches = kind === 'get' ? ids : rows.map((row) => idOf(table, columns, row))
-    const isComplete = kind === 'get' || rows.length <= findRowsMax
-    if (isComplete && !wanted.has(null) && !ids.includes(null) && matches.every((id) => wanted.has(id))) {
-      for (const [index, row] of rows.entries()) this.#storeRow(ids[index] as string, row, wave)
-      if (kind === 'find') this.#storeGroups(columns, wanted as Set<string>, ids as string[], wave)
-      else {
-        for (const id of ids) wanted.delete(id)
-        for (const id of wanted) this.#storeRow(id as string, null, wave)
-      }
-    } else if (lookups.length > 1) this.readAlone.add(statementOf(first))
-    else this.#storeVerbatim(first, kind === 'get' ? (rows[0] ?? null) : sortByKey(rows, table), wave)
+    return ids
   }
 
   #recordLock(id: string, wave: number): void {
@@ -211,44 +207,18 @@ export class CachedTable {
     const known = this.rows.get(id) ?? null
     const isUnlocked = row === null || !this.#table.isWritable
     if (isUnlocked) this.#readAt.set(id, wave)
-    if (known === null || hasUnknown(known) || (isUnlocked && !areEqual(known as Row, row))) this.put(id, row)
+    if (known !== null && !hasUnknown(known) && (!isUnlocked || areEqual(known as Row, row))) return
+    if (known !== null) this.evict(id)
+    this.rows.set(id, row)
   }
 
-  #storeGroups(columns: readonly string[], wanted: ReadonlySet<string>, ids: readonly string[], wave: number): void {
-    const { groups } = entryOf(this.indexes, columns.join(), () => ({ columns, groups: new Map() }))
-    const idsByGroup = groupBy(ids, (id) => matchIdOf(this.#table, columns, this.rows.get(id)))
-    for (const id of wanted) {
-      const [known, members] = [groups.get(id), idsByGroup.get(id) ?? []]
-      const isSame = known?.ids.size === members.length && members.every((each) => known.ids.has(each))
-      groups.set(id, { ids: new Set(members), sorted: isSame ? known.sorted : null, readAt: wave })
-    }
-  }
-
-  #storeVerbatim(lookup: Lookup, found: StoredResult, wave: number): void {
-    const { kind, columns, id } = lookup
+  #storeVerbatim(lookup: Lookup, found: Row | null, wave: number): void {
     // `peek` would prefer an earlier result of the same lookup.
-    if (id !== null && kind === 'get' && this.rows.delete(id)) this.indexes.clear()
-    if (id !== null && kind === 'find') this.indexes.get(columns.join())?.groups.delete(id)
+    if (lookup.id !== null) this.evict(lookup.id)
     const known = this.verbatim.get(textOf(lookup))?.found
     this.verbatim.set(textOf(lookup), { found: known !== undefined && areEqual(known, found) ? known : found, readAt: wave })
   }
-
-  #rowsOfGroup({ columns }: Lookup, id: string): LookupResult | undefined {
-    const group = this.indexes.get(columns.join())?.groups.get(id)
-    if (group === undefined) return undefined
-    group.sorted ??= sortByKey(
-      [...group.ids].map((each) => this.rows.get(each) as PredictedRow),
-      this.#table,
-    )
-    return group.sorted
-  }
 }
 
-function areEqual(a: StoredResult, b: StoredResult): boolean {
-  const textOfRows = (result: StoredResult): string =>
-    [result ?? []]
-      .flat()
-      .map((row) => spellingOf(Object.keys(row), row))
-      .join()
-  return textOfRows(a) === textOfRows(b)
-}
+const areEqual = (a: Row | null, b: Row | null): boolean =>
+  a === null || b === null ? a === b : spellingOf(Object.keys(a), a) === spellingOf(Object.keys(b), b)

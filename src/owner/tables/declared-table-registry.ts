@@ -249,13 +249,17 @@ export function spellingOf(columns: readonly string[], row: Row): string {
 export const nameOf = (table: BoundTable, row: PredictedRow, id = idOf(table, table.key, row)): string =>
   id ?? spellingOf(table.key, row as Row)
 
+/** Returns a text that two values share if and only if they are literally the same. */
+export const literalOf = (value: unknown): string =>
+  typeof value === 'string' ? JSON.stringify(value) : `${typeof value} ${textOf(value)}`
+
 function textOf(value: unknown): string {
   if (typeof value !== 'object') return String(value)
   if (isDate(value)) return preciseIsoText(value)
   return value instanceof Uint8Array ? Buffer.from(value).toString('hex') : JSON.stringify(value)
 }
 
-function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
+export function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
   if (column === undefined || value === undefined || value === null || value === unknown) return null
   // Also return null if the key value violates a constraint of its column, so that the row is not cached. Otherwise the row cache
   // would hold a row whose key is unknown.

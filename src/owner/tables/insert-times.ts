@@ -46,6 +46,8 @@ export async function passEarlierFloors(): Promise<void> {
 export class InsertTimes {
   /** The rows that the segment's write buffer has sent or is about to send, in any number of statements. */
   bufferedRows = 0
+  /** The latest reading of the clock that defaults use. */
+  clockUs: number | null = null
   /** True while a command runs again after a refusal. */
   #isRerun = false
   /** The offset after the last accepted unbatched command. Null in a batched segment. */
@@ -118,6 +120,7 @@ export class InsertTimes {
 
   /** Ends a segment. `clock` was read after all rows so far were written. */
   advance({ currentUs, defaultUs }: Clock): void {
+    this.clockUs = defaultUs
     const [startUs, endUs] = this.#lagUs === null ? [currentUs, currentUs + leadUsMax] : [defaultUs - this.#lagUs, defaultUs]
     if (this.#hasPlainRows) this.#floorUs = defaultUs + this.#stepUs
     else if (this.#offsetUs > 0) this.#floorUs = Math.min(Math.max(this.#floorUs, startUs) + this.#offsetUs, endUs + this.#stepUs)

@@ -14,12 +14,14 @@ import type { BoundTable } from './bound-table.ts'
 import type { PredictedRow } from './declared-table-registry.ts'
 import { HotRows } from './hot-rows.ts'
 import { awaitPreparedIds } from './locks-across-databases.ts'
-import { hasUnknown, type Lookup, type LookupResult, mayMove, statementOf, textOf } from './lookups.ts'
+import { hasUnknown, type Lookup, type LookupResult, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
 import { needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
+import type { Filter } from './selection-filter.ts'
+import { readSelections } from './selection-reads.ts'
+import { type Change, changeOf } from './selection-results.ts'
 import { idSourceOf, idSourcesAdvancedBy } from './shared-sequences.ts'
-import { findRowsMax } from './table-handle.ts'
 import { WriteLog } from './write-buffer.ts'
 
 /**
@@ -27,8 +29,6 @@ import { WriteLog } from './write-buffer.ts'
  * that needs more rows is split.
  */
 const segmentRowsMax = 250_000
-/** The maximum number of `find` statements per table in one round trip. Each statement may return `findRowsMax` rows. */
-const findsPerWaveMax = 25
 
 export class RowCache {
   /** The reason for the most recent eviction from the cache. */
@@ -36,6 +36,8 @@ export class RowCache {
   writeCount = 0
   /** True if `guess` has given a handler a possibly outdated row, and the current row has yet to be read from the database. */
   needsWave = false
+  /** True once the first runs have ended. See `CachedSelections.plan`. */
+  isValidating = false
   waves = 0
   readonly #tables = new Map<BoundTable, CachedTable>()
   readonly #log = new WriteLog()
@@ -61,8 +63,7 @@ export class RowCache {
   /** Adds the lookup to the next database round trip, unless its result is cached and fresh, in which case it returns true. */
   request(lookup: Lookup): boolean {
     const cache = this.#cacheFor(lookup)
-    const found = cache.peek(lookup)
-    if (found !== undefined && cache.isFresh(lookup, found)) return true
+    if (cache.isFresh(lookup)) return true
     cache.requested.push(lookup)
     return false
   }
@@ -86,6 +87,15 @@ export class RowCache {
     return this.#cacheOf(idSourceOf(table)).commandOf(row[table.key[0] as string]) === index
   }
 
+  /** Returns the cached row with this id, or undefined. */
+  rowOf(table: BoundTable, id: string): PredictedRow | undefined {
+    return this.#cacheOf(table).rows.get(id) ?? undefined
+  }
+
+  get hasRequestedSelections(): boolean {
+    return [...this.#tables.values()].some(({ requested }) => requested.some(({ filter }) => filter !== null))
+  }
+
   clearRequested(): void {
     for (const cache of this.#tables.values()) if (cache.requested.length > 0) cache.requested = []
   }
@@ -98,27 +108,29 @@ export class RowCache {
     this.waves += 1
     this.needsWave = false
     const writes = this.#log.send()
-    const reads: Promise<() => void>[] = []
+    const reads: Promise<() => number>[] = []
     const reservations: [BoundTable, Lookup[]][] = []
     for (const [table, cache] of this.#tables) {
       if (cache.requested.length === 0) continue
-      let finds = 0
-      const groupOf = (lookup: Lookup): string => {
-        const shared = statementOf(lookup)
-        return lookup.id === null || cache.readAlone.has(shared) ? textOf(lookup) : shared
-      }
+      // Any handler that has a lock from an earlier wave may use the results.
+      const waitsForWriters = table.spansDatabases && this.waves > 1
+      const filters: Filter[] = []
+      const groupOf = (lookup: Lookup): string =>
+        lookup.kind === 'get' && (lookup.id === null || cache.readsAlone) ? textOf(lookup) : lookup.kind
       for (const lookups of groupBy(cache.requested, groupOf).values()) {
-        const distinct = [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
-        const { kind } = lookups[0]
-        if (kind === 'id') reservations.push([table, distinct])
-        else if (kind === 'get' || ++finds <= findsPerWaveMax) reads.push(this.#read(table, distinct))
+        const distinct = () => [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
+        if (lookups[0].kind === 'id') reservations.push([table, distinct()])
+        else if (lookups[0].kind === 'get') reads.push(this.#read(table, distinct(), waitsForWriters))
+        else for (const { filter } of lookups) filters.push(filter as Filter)
       }
+      const wave = { number: this.waves, rowsMax: segmentRowsMax, waitsForWriters }
+      if (filters.length > 0) reads.push(...readSelections(table, cache, cache.selections.plan(filters, this.isValidating), wave))
       cache.requested = []
     }
     for (const [table, lookups] of reservations) reads.push(this.#reserve(table, lookups))
     // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
-    for (const store of stores) store()
+    for (const store of stores) this.#rowsRead += store()
     if (this.#awaitPrepared !== null) this.#log.addBarrier(this.#awaitPrepared)
     if (this.#rowsRead > segmentRowsMax)
       throw new HeadraceError('table-limit', `The handler read more than ${segmentRowsMax} rows. Split the work into several commands.`)
@@ -186,13 +198,12 @@ export class RowCache {
     // The handler has not seen that the row is missing, so its write must reach a row that another transaction has inserted since.
     if (!isLocked && !shape.createsRows && cache.rows.get(id) === null) cache.rows.delete(id)
     const before = cache.rows.get(id)
+    const change = cache.selections.isUsed ? changeOf(write, before) : null
+    if (change !== null) this.#blameLoss(change, cache.selections.apply(change, cache.unchangedSince(id)))
     // A written row that no handler has read is added to the row cache only if a later `find` call may need it.
-    if (before === undefined && (cache.indexes.size === 0 || (method !== 'insert' && method !== 'delete'))) {
-      for (const [name, { columns }] of cache.indexes) if (mayMove(write, columns)) cache.dropIndex(name)
-      return this.#log.push(write)
-    }
-    const after = rowAfter(write, before ?? null)
-    cache.put(id, after)
+    if (before === undefined && (change === null || (method !== 'insert' && method !== 'delete'))) return this.#log.push(write)
+    const after = change === null ? rowAfter(write, before ?? null) : change.after
+    cache.rows.set(id, after)
     this.#hotRows.recordWrite(table, id, after)
     // The prediction holds only if the row is still missing. An insert fails otherwise.
     if (method === 'upsert' && before === null) this.#log.push(asInsert(write))
@@ -201,17 +212,19 @@ export class RowCache {
 
   /** Evicts the cached rows that contain a value that only the database can compute, so that the next round trip reads them again. */
   evictUnknown(): void {
-    for (const { rows, indexes } of this.#tables.values()) {
-      for (const [id, row] of rows) {
-        if (!hasUnknown(row)) continue
-        rows.delete(id)
-        indexes.clear()
-      }
-    }
+    for (const cache of this.#tables.values()) for (const [id, row] of cache.rows) if (hasUnknown(row)) cache.evict(id)
+  }
+
+  /** Records why a change has made the result of this selection uncertain. */
+  #blameLoss({ isBlind, after }: Change, lost: Filter | null): void {
+    if (lost === null) return
+    const column = lost.columns.find((name) => after?.[name] === unknown)
+    const reason = isBlind || after === null ? 'dependent-read' : column === undefined ? 'key-comparison' : 'unknown-value'
+    this.lastEvictionReason = { reason, table: lost.table.schema.name, detail: reason === 'unknown-value' ? (column ?? null) : null }
   }
 
   #cacheOf(table: BoundTable): CachedTable {
-    return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable(table, () => this.#blameWrite(table)))
+    return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable(table))
   }
 
   #cacheFor({ kind, table }: Lookup): CachedTable {
@@ -222,25 +235,19 @@ export class RowCache {
     const { ids } = this.#cacheOf(table)
     if (ids.size === 0) return
     ids.clear()
-    this.#blameWrite(table)
+    this.lastEvictionReason = { reason: 'dependent-read', table: table.schema.name, detail: null }
   }
 
-  #blameWrite({ schema }: BoundTable): void {
-    this.lastEvictionReason = { reason: 'dependent-read', table: schema.name, detail: null }
-  }
-
-  async #read(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
-    const wheres = lookups.map(({ where }) => where)
-    // Any handler that has a lock from an earlier wave may use the result.
-    const followsLock = table.spansDatabases && this.waves > 1
-    const rows = await select(table, wheres, lookups[0]?.kind === 'find' ? findRowsMax + 1 : undefined, followsLock)
+  async #read(table: BoundTable, lookups: readonly Lookup[], waitsForWriters: boolean): Promise<() => number> {
+    const keys = lookups.map(({ where }) => where)
+    const rows = await select(table, keys, undefined, waitsForWriters)
     return () => {
-      this.#rowsRead += rows.length
       this.#cacheOf(table).store(lookups, rows, this.waves)
+      return rows.length
     }
   }
 
-  async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => void> {
+  async #reserve(table: BoundTable, lookups: readonly Lookup[]): Promise<() => number> {
     const cache = this.#cacheOf(table)
     // The database runs the reservation after its own locking reads of this wave.
     const reservedAt = this.waves + (table.spansDatabases ? 0 : 0.5)
@@ -249,7 +256,10 @@ export class RowCache {
       this.waves > 1 && awaitPreparedIds(table),
       table.catalog.nextIds(table.database, table.schema, table.key[0] as string, calls.length),
     ])
-    return () => cache.addIds(calls, ids.map(idValue), reservedAt)
+    return () => {
+      cache.addIds(calls, ids.map(idValue), reservedAt)
+      return 0
+    }
   }
 }
 

@@ -8,6 +8,7 @@ import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { PredictedRow } from './declared-table-registry.ts'
+import { recordDefaultTimes } from './default-time-bounds.ts'
 import { recordStandIns, standInsOf } from './stand-ins.ts'
 
 export type WriteMethod = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
@@ -144,7 +145,9 @@ export function rowAfter({ shape, values }: Write, before: PredictedRow | null):
     for (const column of shape.added) set(column.name, sumOf(column, before[column.name], values[column.name] as NonNull))
   }
   for (const name of table.computed) set(name, unknown)
-  if (hasUnknown) recordStandIns(table.schema.columns.values(), row, before, values)
+  if (!hasUnknown) return row
+  recordStandIns(table.schema.columns.values(), row, before, values)
+  recordDefaultTimes(table, row, isNew ? null : before, values)
   return row
 }
 

@@ -100,6 +100,7 @@ export class TableSegment {
     const host = this.#host
     const endAt = performance.now() + segmentMsMax
     const runs: (SpeculativeRun | null)[] = await this.#runTogether(commands, [...commands.keys()])
+    this.cache.isValidating = true
     for (const [index, command] of commands.entries()) {
       if (index > 0 && (this.cache.writeCount > segmentWritesMax || performance.now() > endAt)) return index
       if (host.skips(command)) continue
@@ -125,16 +126,17 @@ export class TableSegment {
         }
         const cause = this.#prepareRerun(run, isValid)
         const { waves } = this.cache
-        run = (await this.#runTogether(commands, [index]))[0] as SpeculativeRun
+        const respeculations = this.#respeculations
+        run = (await this.#runTogether(commands, [index], () => this.#speculateAgain(commands, runs, index + 1)))[0] as SpeculativeRun
         isValid = run.isCurrent
         if (this.cache.waves > waves) host.costs.recordFallback(command, cause ?? dependentRead)
-        tookOtherPath ||= this.cache.waves > waves && cause === null
+        tookOtherPath ||= this.cache.waves > waves && cause === null && this.#respeculations === respeculations
       }
       if (run.fallback !== null) {
         host.mustRunAlone(command, run.fallback)
         return index
       }
-      if (tookOtherPath && this.#respeculations++ < respeculationsMax) await this.#speculateAgain(commands, runs, index + 1)
+      if (tookOtherPath) await this.#speculateAgain(commands, runs, index + 1)
     }
     return commands.length
   }
@@ -156,14 +158,20 @@ export class TableSegment {
   }
 
   async #speculateAgain(commands: readonly Command[], runs: (SpeculativeRun | null)[], from: number): Promise<void> {
+    if (this.#respeculations === respeculationsMax) return
+    this.#respeculations += 1
     const stale = [...runs.keys()].filter((index) => index >= from && !runs[index]?.isCurrent)
     const again = await this.#runTogether(commands, stale)
     for (const [position, index] of stale.entries()) runs[index] = again[position] as SpeculativeRun
   }
 
-  /** Runs the commands with these indexes. Resolves when every run has ended, and no statement is in flight. */
-  async #runTogether(commands: readonly Command[], indexes: readonly number[]): Promise<SpeculativeRun[]> {
+  /**
+   * Runs the commands with these indexes. Resolves when every run has ended, and no statement is in flight. If a rerun needs
+   * other selections, the later commands probably do too. So `runLater` runs them first, and they all share their waves.
+   */
+  async #runTogether(commands: readonly Command[], indexes: readonly number[], runLater?: () => Promise<void>): Promise<SpeculativeRun[]> {
     const host = this.#host
+    let mayShare = runLater !== undefined
     const budget = { work: indexes.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
     const runs = indexes.map((index) => new SpeculativeRun(commands[index] as Command, index, this.cache, budget, this.#wake))
     const firstWave = this.cache.waves
@@ -197,6 +205,11 @@ export class TableSegment {
         if (active.length === 0 && !needsWave) return runs
         const reading = active.filter((run) => run.hasPendingReads)
         const isWave = reading.length > 0 || needsWave
+        if (mayShare && isWave && stopTimers === null && this.cache.hasRequestedSelections) {
+          mayShare = false
+          await runLater?.()
+          continue
+        }
         // Do not start the handlers' timeouts during their first round trip to the database. That round trip also sends the
         // writes of earlier commands, whose time must not count against these handlers.
         if (!isWave || this.cache.waves > firstWave) stopTimers ??= this.#startTimers(runs)

@@ -9,18 +9,21 @@
  */
 import type { Submitted } from '../../app/command.ts'
 import type { Row } from '../../databases/contract.ts'
+import type { Selection } from '../../databases/selection-contract.ts'
 import { copyDate } from '../../std/precise-dates.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { isDate } from '../../std/date.ts'
 import type { Command } from '../command.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
-import { TableAccess, warnOfLateUse } from './table-access-base-class.ts'
-import { sortByKey } from './key-order.ts'
-import { findRowsMax, tooManyRows } from './table-handle.ts'
+import { rowsIn, TableAccess, warnOfLateUse } from './table-access-base-class.ts'
+import { findRowsMax } from './read-arguments.ts'
+import { Filter } from './selection-filter.ts'
+import { withChanges } from './selection-results.ts'
+import { tooManyRows } from './table-handle.ts'
 import { type BoundTable, reliesOnLocks } from './bound-table.ts'
 import { idOf, type PredictedRow } from './declared-table-registry.ts'
-import { type LookupResult, findLookup, hasUnknown, type Lookup, matchIdOf, mayMove, reservationOf } from './lookups.ts'
+import { type LookupResult, hasUnknown, isSameResult, type Lookup, reservationOf } from './lookups.ts'
 import type { RowCache } from './row-cache.ts'
 import { MissingRows } from './missing-rows.ts'
 import { idTextOf, isGeneratedByEngine, isSameTable } from './reserved-ids.ts'
@@ -30,6 +33,8 @@ import { isCertain, rowAfter, type Write } from './row-writes.ts'
 
 interface Read {
   readonly lookup: Lookup
+  /** The limit that the handler has passed to `find`. */
+  readonly limit: number
   /** How many table writes the command's handler had made before this read. */
   readonly writeCount: number
   readonly lockCount: number
@@ -101,7 +106,7 @@ export class SpeculativeRun extends TableAccess {
   }
 
   get isCurrent(): boolean {
-    for (const { lookup, found } of this.#reads) if (found !== undefined && this.#cache.peek(lookup) !== found) return false
+    for (const { lookup, found } of this.#reads) if (found !== undefined && !isSameResult(this.#cache.peek(lookup), found)) return false
     return true
   }
 
@@ -153,11 +158,19 @@ export class SpeculativeRun extends TableAccess {
   }
 
   get(table: BoundTable, where: Row): Promise<unknown> {
-    return this.#read({ kind: 'get', table, where, columns: table.key, id: idOf(table, table.key, where), after: this.#lockWave })
+    return this.#read({ kind: 'get', table, where, filter: null, id: idOf(table, table.key, where), after: this.#lockWave })
   }
 
-  find(table: BoundTable, where: Row): Promise<unknown> {
-    return this.#read(findLookup(table, where, this.#lockWave))
+  find(table: BoundTable, selection: Selection): Promise<unknown> {
+    const { limit } = selection
+    // Each of the handler's own writes may take a row out of the list.
+    const spare = limit > findRowsMax ? 0 : this.writes.filter(({ shape }) => shape.table === table && shape.method !== 'insert').length
+    const filter = new Filter(table, 'find', spare === 0 ? selection : { ...selection, limit: Math.min(limit + spare, findRowsMax) })
+    return this.#read({ kind: 'find', table, where: {}, filter, id: null, after: this.#lockWave }, limit)
+  }
+
+  count(table: BoundTable, selection: Selection): Promise<unknown> {
+    return this.#read({ kind: 'count', table, where: {}, filter: new Filter(table, 'count', selection), id: null, after: this.#lockWave })
   }
 
   nextId(table: BoundTable): Promise<unknown> {
@@ -165,7 +178,7 @@ export class SpeculativeRun extends TableAccess {
     const nth = this.#idCalls?.get(source) ?? 0
     this.#idCalls = (this.#idCalls ?? new Map()).set(source, nth + 1)
     const after = reliesOnLocks(table) ? this.#lockWave : 0
-    return this.#read({ kind: 'id', table, where: {}, columns: [], id: reservationOf(this.#index, nth), after })
+    return this.#read({ kind: 'id', table, where: {}, filter: null, id: reservationOf(this.#index, nth), after })
   }
 
   protected override spend(work: number): void {
@@ -208,21 +221,21 @@ export class SpeculativeRun extends TableAccess {
     this.#wake()
   }
 
-  #read(lookup: Lookup): Promise<unknown> {
+  #read(lookup: Lookup, limit = 0): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
-      this.#reads.push({ lookup, writeCount: this.writeCount, lockCount: this.missingRows.lockCount, resolve, found: undefined })
+      this.#reads.push({ lookup, limit, writeCount: this.writeCount, lockCount: this.missingRows.lockCount, resolve, found: undefined })
       this.#wake()
     })
   }
 
-  #valueOf({ lookup, writeCount, found }: Read): unknown {
-    const { kind, table, where } = lookup
+  #valueOf({ lookup, limit, writeCount, found }: Read): unknown {
+    const { kind, table } = lookup
     const own: Write[] = []
     for (let index = 0; index < writeCount; index++) {
       const write = this.writes[index] as Write
       const isOnTable = write.shape.table === table
-      if (write.shape.sideEffectFallback !== null || (isOnTable && (write.id === null || lookup.id === null)))
+      if (write.shape.sideEffectFallback !== null || (isOnTable && (write.id === null || (kind === 'get' && lookup.id === null))))
         return this.#fallBack('own-write', write.shape.table)
       if (kind === 'id' && write.shape.createsRows && idSourcesAdvancedBy(write.shape.table, write.values).includes(idSourceOf(table)))
         return this.#fallBack('own-write', table)
@@ -252,16 +265,29 @@ export class SpeculativeRun extends TableAccess {
       if (found === null && row !== null) this.#recordOwnRow(table, row)
       return row === null ? null : this.#copyOf(table, row)
     }
-    const stored = found as readonly PredictedRow[]
-    // A result above the limit is incomplete, so the effect of writes on it is unknown.
-    if (own.length > 0 && stored.length > findRowsMax) return this.#fallBack('own-write', table)
-    const rows = own.length === 0 ? stored : this.#withOwnWrites(lookup, stored, own)
-    if (rows === null) return this.#fallBack('own-write', table)
+    const filter = lookup.filter as Filter
+    const stored = found as readonly PredictedRow[] | number
+    const result = own.length === 0 ? stored : withChanges(filter, stored, own, limit, (id) => this.#receivedRow(lookup, id))
+    if (result === undefined) return this.#fallBack('own-write', table)
+    if (typeof result === 'number') return result
     if (own.length > 0) {
-      const storedIds = new Set(stored.map((row) => idOf(table, table.key, row)))
-      for (const row of rows) if (!storedIds.has(idOf(table, table.key, row))) this.#recordOwnRow(table, row)
+      const storedIds = new Set(rowsIn(stored).map((row) => idOf(table, table.key, row)))
+      for (const row of result) {
+        const id = idOf(table, table.key, row) as string
+        if (!storedIds.has(id) && this.#receivedRow(lookup, id) === undefined) this.#recordOwnRow(table, row)
+      }
     }
-    return rows.length > findRowsMax ? this.fail(tooManyRows(table.schema.name, where)) : rows.map((row) => this.#copyOf(table, row))
+    if (result.length > findRowsMax) return this.fail(tooManyRows(table.schema.name, filter.selection))
+    return result.slice(0, limit).map((row) => this.#copyOf(table, row))
+  }
+
+  /** Returns the stored row with this id, if it is in the result of the lookup or was locked by an earlier read of this run. */
+  #receivedRow(current: Lookup, id: string): PredictedRow | undefined {
+    const row = this.#cache.rowOf(current.table, id)
+    const hasRow = ({ lookup, found }: Read): boolean =>
+      (found === row || (Array.isArray(found) && found.includes(row))) &&
+      (current.kind === 'find' || this.#cache.lockWaveOf(lookup, found as LookupResult) <= current.after)
+    return row !== undefined && this.#reads.some(hasRow) ? row : undefined
   }
 
   #recordOwnRow(table: BoundTable, row: PredictedRow): void {
@@ -271,8 +297,8 @@ export class SpeculativeRun extends TableAccess {
 
   /** Returns true if a stored row has an id that this run got from `nextId`. */
   #hasTakenId(used: BoundTable, found: LookupResult | undefined): boolean {
-    if (this.#generatedIds === null || found === null) return false
-    const rows = [found].flat() as Row[]
+    if (this.#generatedIds === null) return false
+    const rows = rowsIn(found)
     return [...this.#generatedIds].some(([table, ids]) => isSameTable(table, used) && rows.some((row) => ids.has(idTextOf(table, row))))
   }
 
@@ -283,26 +309,6 @@ export class SpeculativeRun extends TableAccess {
    */
   #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
     return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)
-  }
-
-  /**
-   * Updates the result of a `find` query, so that it reflects the buffered writes of this execution of the handler.
-   * Returns null if the updated result depends on a row that was not read.
-   */
-  #withOwnWrites({ table, columns, id }: Lookup, stored: readonly PredictedRow[], own: readonly Write[]): PredictedRow[] | null {
-    const rows = new Map<string | null, PredictedRow | null>(stored.map((row) => [idOf(table, table.key, row), row]))
-    for (const write of own) {
-      const before = rows.get(write.id)
-      const { method } = write.shape
-      if (before !== undefined || method === 'insert' || method === 'delete') rows.set(write.id, rowAfter(write, before ?? null))
-      else if (mayMove(write, columns)) return null
-    }
-    const matches = [...rows.values()].map((row) => ({ row, id: matchIdOf(table, columns, row) }))
-    if (rows.has(null) || matches.some((match) => match.id === null)) return null
-    return sortByKey(
-      matches.flatMap((match) => (match.id === id ? [match.row as PredictedRow] : [])),
-      table,
-    )
   }
 
   /**
@@ -334,10 +340,7 @@ export class SpeculativeRun extends TableAccess {
   }
 
   #reasonForUnknown(): Fallback['reason'] {
-    const isFromOtherCommands = this.#reads.some(
-      ({ lookup, found }) => lookup.kind !== 'id' && [found ?? null].flat().some((row) => hasUnknown(row as PredictedRow)),
-    )
-    return isFromOtherCommands ? 'unknown-value' : 'own-write'
+    return this.#reads.some(({ found }) => rowsIn(found).some(hasUnknown)) ? 'unknown-value' : 'own-write'
   }
 
   #fallBack(reason: Fallback['reason'], table: BoundTable, column: string | null = null): void {

@@ -5,6 +5,7 @@
  * rejects.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
+import type { Selection } from '../../databases/selection-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 import { isThenable } from '../../std/async/thenable.ts'
@@ -19,11 +20,14 @@ const writesMax = 100_000
 const foundRowsMax = 100_000
 
 export interface ReadCall {
-  readonly kind: 'get' | 'find' | 'id'
+  readonly kind: 'get' | 'find' | 'count' | 'id'
   readonly table: BoundTable
-  /** The key for `get`, or the condition for `find`. Empty for `nextId`. */
+  /** The key for `get`, and otherwise empty. */
   readonly where: Row
 }
+
+/** Returns the rows in the result of any read. */
+export const rowsIn = (result: unknown): readonly Row[] => (typeof result === 'object' && result !== null ? ([result].flat() as Row[]) : [])
 
 export abstract class TableAccess {
   isOver = false
@@ -42,7 +46,8 @@ export abstract class TableAccess {
 
   abstract readonly hasPendingReads: boolean
   abstract get(table: BoundTable, key: Row): Promise<unknown>
-  abstract find(table: BoundTable, where: Row): Promise<unknown>
+  abstract find(table: BoundTable, selection: Selection): Promise<unknown>
+  abstract count(table: BoundTable, selection: Selection): Promise<unknown>
   abstract nextId(table: BoundTable): Promise<unknown>
   protected abstract accept(write: Write): void
   /** Called once, with the handler's return value or with the error that ended the handler. */
@@ -86,7 +91,7 @@ export abstract class TableAccess {
   protected recordResult(read: ReadCall, writeCount: number, lockCount: number, result: unknown): void {
     const { kind, table, where } = read
     if (this.snapshotCheck !== null && kind !== 'id') {
-      const rows = [result ?? []].flat() as Row[]
+      const rows = rowsIn(result)
       const refusal = this.snapshotCheck.recordRead(table, kind === 'get' ? where : null, rows, lockCount, this.missingRows.lockCount)
       if (refusal !== null) this.fail(refusal)
     }
@@ -96,7 +101,7 @@ export abstract class TableAccess {
       this.spend(length)
       if (this.#foundRows > foundRowsMax) this.fail(limitError(`found more than ${foundRowsMax} rows`))
     } else if (kind === 'get') this.missingRows.recordRead(read, result === null, writeCount, lockCount)
-    else this.missingRows.recordId(table, result as SqlValue, writeCount)
+    else if (kind === 'id') this.missingRows.recordId(table, result as SqlValue, writeCount)
   }
 
   /**
@@ -119,7 +124,7 @@ export abstract class TableAccess {
   #return(result: unknown): void {
     if (this.isOver) return
     if (this.hasPendingReads) {
-      const message = 'The handler returned before one of its reads had finished. Await every get(), find() and nextId().'
+      const message = 'The handler returned before one of its reads had finished. Await every get(), find(), count() and nextId().'
       this.fail(new HeadraceError('table-misused', message))
       return
     }

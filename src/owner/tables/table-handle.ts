@@ -3,6 +3,7 @@
  * call to a `TableAccess`.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
+import type { Selection } from '../../databases/selection-contract.ts'
 import { copyDate } from '../../std/precise-dates.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
@@ -11,17 +12,16 @@ import { describeType, typeTagOf } from '../../std/options/arguments.ts'
 import type { TableAccess } from './table-access-base-class.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
+import { type CallContext, countSelection, findRowsMax, findSelection } from './read-arguments.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
 import { shapeOf, type WriteMethod } from './row-writes.ts'
 import { SnapshotCheck } from './snapshot-check.ts'
 
-/** The maximum number of rows that one `find` may match. */
-export const findRowsMax = 10_000
-
 /** The arguments of each method, and what to do instead of passing more. */
 const signatures = {
   get: 'a key. Pass a key of several columns as one object.',
-  find: 'the values to match. Sort or slice the returned rows, or use sql.',
+  find: 'the conditions and { orderBy, limit, after }.',
+  count: 'the conditions.',
   nextId: 'none. Call it once for each id.',
   insert: 'one row. Call it once for each row, and use upsert() if the row may exist.',
   upsert: 'a row, which includes the key, and { add, insertOnly }.',
@@ -36,7 +36,8 @@ const areLoopArguments = ([index, all, ...others]: readonly unknown[]): boolean 
 
 export interface TableReader<T> {
   get(table: T, key: Row): Promise<unknown>
-  find(table: T, where: Row): Promise<unknown>
+  find(table: T, selection: Selection): Promise<unknown>
+  count(table: T, selection: Selection): Promise<unknown>
 }
 
 /** Creates the `tables` object for one execution of a handler. */
@@ -66,14 +67,16 @@ export class ReadHandle<T> {
     return this.#reader.get(this.#table, this.keyOf('get', key))
   }
 
-  find(where: unknown, ...extra: unknown[]): Promise<unknown> {
+  find(where: unknown, ...rest: unknown[]): Promise<unknown> {
+    const [options, ...extra] = areLoopArguments(rest) ? [] : rest
     this.refuseExtra('find', extra)
-    this.keyColumns('find')
-    const checked: Record<string, SqlValue> = {}
-    if (this.copy('find', where, checked).length === 0)
-      throw this.misuse('find', 'needs at least one column. Use sql to read a whole table.')
-    for (const name in checked) if (checked[name] === null) throw this.misuse('find', `got null for '${name}', which matches no row.`)
-    return this.#reader.find(this.#table, checked)
+    const selection = findSelection(this.#contextOf('find'), where, options)
+    return selection.limit === 0 ? Promise.resolve([]) : this.#reader.find(this.#table, selection)
+  }
+
+  count(where?: unknown, ...extra: unknown[]): Promise<unknown> {
+    this.refuseExtra('count', extra)
+    return this.#reader.count(this.#table, countSelection(this.#contextOf('count'), where))
   }
 
   protected refuseExtra(call: keyof typeof signatures, extra: readonly unknown[]): void {
@@ -105,16 +108,27 @@ export class ReadHandle<T> {
     const names = Object.keys(columns)
     if (names.length === 0 && typeTagOf(columns) !== 'Object')
       throw this.misuse(call, `needs a plain object with a value for each column, not ${describeType(columns)}.`)
-    for (const name of names) {
-      if (this.#schema?.columns.has(name) === false)
-        throw this.misuse(call, `failed, because the table ${noSuchColumn(this.#schema, name)}`)
-      row[name] = this.#valueOf(call, name, (columns as Row)[name])
-    }
+    for (const name of names) row[this.#columnOf(call, name)] = this.#valueOf(call, name, (columns as Row)[name])
     return names
   }
 
   protected misuse(call: string, problem: string): HeadraceError {
     return new HeadraceError('table-misused', `${call}() on the table '${this.#declared.name}' ${problem}`)
+  }
+
+  #contextOf(call: string): CallContext {
+    return {
+      key: this.keyColumns(call),
+      columnOf: (name) => this.#columnOf(call, name),
+      nameOf: (column) => column,
+      valueOf: (name, value) => this.#valueOf(call, name, value),
+      misuse: (problem) => this.misuse(call, problem),
+    }
+  }
+
+  #columnOf(call: string, name: string): string {
+    if (this.#schema?.columns.has(name) === false) throw this.misuse(call, `failed, because the table ${noSuchColumn(this.#schema, name)}`)
+    return name
   }
 
   #valueOf(call: string, name: string, value: unknown): SqlValue {
@@ -158,9 +172,14 @@ class TableHandle extends ReadHandle<BoundTable> {
     return super.get(key, ...extra)
   }
 
-  override find(where: unknown, ...extra: unknown[]): Promise<unknown> {
+  override find(where: unknown, ...rest: unknown[]): Promise<unknown> {
     this.#access.countCall(false)
-    return super.find(where, ...extra)
+    return super.find(where, ...rest)
+  }
+
+  override count(where?: unknown, ...extra: unknown[]): Promise<unknown> {
+    this.#access.countCall(false)
+    return super.count(where, ...extra)
   }
 
   nextId(...extra: unknown[]): Promise<unknown> {
@@ -251,9 +270,10 @@ class TableHandle extends ReadHandle<BoundTable> {
   }
 }
 
-export function tooManyRows(table: string, where: Row): HeadraceError {
+export function tooManyRows(table: string, { conditions }: Selection): HeadraceError {
+  const columns = [...new Set(conditions.map(({ column }) => column))].join(' and ')
   return new HeadraceError(
     'table-limit',
-    `find() on the table '${table}' by ${Object.keys(where).join(' and ')} matches more than ${findRowsMax} rows. Narrow the condition, or use sql.`,
+    `find() on the table '${table}' by ${columns} matches more than ${findRowsMax} rows. Pass a limit, or narrow the conditions.`,
   )
 }

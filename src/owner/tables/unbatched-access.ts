@@ -4,10 +4,13 @@
  */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row } from '../../databases/contract.ts'
+import type { Selection } from '../../databases/selection-contract.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
-import { TableAccess, type ReadCall } from './table-access-base-class.ts'
-import { findRowsMax, ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
+import { countEach, selectEach } from '../../databases/sql/selections.ts'
+import { findRowsMax } from './read-arguments.ts'
+import { TableAccess, type ReadCall, rowsIn } from './table-access-base-class.ts'
+import { ReadHandle, type TableReader, tablesOf, tooManyRows } from './table-handle.ts'
 import type { Batch } from '../../home/contract.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
@@ -23,16 +26,21 @@ async function getRow(table: ReadTable, key: Row, followsLock = false): Promise<
   return row === undefined ? null : Object.freeze(row)
 }
 
-async function findRows(table: ReadTable, where: Row, followsLock = false): Promise<Row[]> {
-  const rows = await select(table, [where], findRowsMax + 1, followsLock)
-  if (rows.length > findRowsMax) throw tooManyRows(table.schema.name, where)
-  return sortByKey(rows, table).map((row) => Object.freeze(row))
+async function findRows(table: ReadTable, selection: Selection, waitsForWriters = false): Promise<Row[]> {
+  const { database, schema, key, isWritable } = table
+  const [rows = []] = await selectEach(database, schema.name, [selection], { lock: isWritable, rowKey: key, waitsForWriters })
+  if (rows.length > findRowsMax) throw tooManyRows(schema.name, selection)
+  return (selection.order.length === 0 ? sortByKey(rows, table) : rows).map((row) => Object.freeze(row))
 }
+
+const countRows = async ({ database, schema }: ReadTable, selection: Selection, waitsForWriters = false): Promise<unknown> =>
+  (await countEach(database, schema.name, [selection], { waitsForWriters }))[0]
 
 /** A query may end with the first of several failed reads, and never await the others. */
 const queryReader: TableReader<ReadTable> = {
   get: (table, key) => allowUnawaited(getRow(table, key)),
-  find: (table, where) => allowUnawaited(findRows(table, where)),
+  find: (table, selection) => allowUnawaited(findRows(table, selection)),
+  count: (table, selection) => allowUnawaited(countRows(table, selection)),
 }
 
 /** Creates the read-only table handles for a query. */
@@ -89,7 +97,7 @@ async function sendAndCount(write: Write | BlindWrite): Promise<void> {
 function mayAffect({ shape, id }: Write, { kind, table, where }: ReadCall): boolean {
   if (shape.sideEffectFallback !== null) return shape.table.database === table.database
   if (shape.table !== table || kind === 'id') return false
-  return kind === 'find' || id === null || (idOf(table, table.key, where) ?? id) === id
+  return kind !== 'get' || id === null || (idOf(table, table.key, where) ?? id) === id
 }
 
 class DirectAccess extends TableAccess {
@@ -125,8 +133,12 @@ class DirectAccess extends TableAccess {
     return this.#read({ kind: 'get', table, where: key }, () => getRow(table, key, this.#followsLock(table)))
   }
 
-  find(table: BoundTable, where: Row): Promise<unknown> {
-    return this.#read({ kind: 'find', table, where }, () => findRows(table, where, this.#followsLock(table)))
+  find(table: BoundTable, selection: Selection): Promise<unknown> {
+    return this.#read({ kind: 'find', table, where: {} }, () => findRows(table, selection, this.#followsLock(table)))
+  }
+
+  count(table: BoundTable, selection: Selection): Promise<unknown> {
+    return this.#read({ kind: 'count', table, where: {} }, () => countRows(table, selection, this.#followsLock(table)))
   }
 
   nextId(table: BoundTable): Promise<unknown> {
@@ -194,7 +206,7 @@ class DirectAccess extends TableAccess {
           if (call.kind === 'find') this.missingRows.recordFound(call.table, value as Row[], this.writeCount)
           if (this.isOver) return
           if (this.missingRows.lockCount > lockCount) this.#awaitPrepared?.().catch(() => undefined)
-          if (call.kind !== 'id') this.ids.afterRead(call.table, [value ?? []].flat() as Row[])
+          this.ids.afterRead(call.table, rowsIn(value))
           resolve(value)
         },
         (error: unknown) => this.fail(error),

@@ -1,0 +1,71 @@
+/** Sends the selections that the handlers of a wave have requested from one table. Those of one shape share a statement. */
+import { countEach, selectEach } from '../../databases/sql/selections.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import type { BoundTable } from './bound-table.ts'
+import type { PlannedRead } from './cached-selections.ts'
+import type { CachedTable } from './cached-table.ts'
+import { readClockIfNeeded } from './default-time-bounds.ts'
+import { RowCount, RowList } from './selection-results.ts'
+
+/** The maximum number of statements for the selections of one table in one wave. */
+const statementsMax = 25
+
+export interface Wave {
+  readonly number: number
+  /** The selections of one table may return this many rows together. A list that needs more is read again in a later wave. */
+  readonly rowsMax: number
+  readonly waitsForWriters: boolean
+}
+
+/** Each promise resolves with a function that stores its result, and returns the number of rows. */
+export function readSelections(
+  table: BoundTable,
+  cache: CachedTable,
+  planned: readonly PlannedRead[],
+  wave: Wave,
+): Promise<() => number>[] {
+  const { database, schema, key, isWritable } = table
+  const { waitsForWriters } = wave
+  const isCount = ({ filter, aheadOf }: PlannedRead): boolean => filter.kind === 'count' && aheadOf === null
+  const share = Math.ceil(wave.rowsMax / planned.filter((read) => !isCount(read)).length)
+
+  async function count(reads: readonly PlannedRead[]): Promise<() => number> {
+    const selections = reads.map(({ filter }) => filter.selection)
+    const counts = await countEach(database, schema.name, selections, { waitsForWriters })
+    return () => {
+      for (const [index, read] of reads.entries())
+        cache.selections.store(read, new RowCount(read.filter, counts[index] as number), wave.number)
+      return 0
+    }
+  }
+
+  async function list(reads: readonly [PlannedRead, ...PlannedRead[]]): Promise<() => number> {
+    const selections = reads.map(({ filter: { selection } }) => (selection.limit > share ? { ...selection, limit: share } : selection))
+    // The read-ahead of a count needs only the columns that the counts compare, and locks nothing.
+    const { filter, aheadOf } = reads[0]
+    const columns = filter.kind === 'count' ? [...new Set([...key, ...(aheadOf?.[0].columns ?? [])])] : undefined
+    const lock = isWritable && columns === undefined
+    const lists = await selectEach(database, schema.name, selections, { lock, rowKey: key, columns, waitsForWriters })
+    return () => {
+      for (const [index, rows] of lists.entries()) {
+        const read = reads[index] as PlannedRead
+        const cached = columns === undefined ? cache.storeFound(rows, wave.number) : rows
+        cache.selections.store(read, new RowList(read.filter, cached, rows.length === selections[index]?.limit), wave.number)
+      }
+      return lists.reduce((sum, rows) => sum + rows.length, 0)
+    }
+  }
+
+  const statements = [...groupBy(planned, ({ filter, aheadOf }) => `${filter.shape} ${aheadOf?.[0].shape}`).values()].slice(
+    0,
+    statementsMax,
+  )
+  // A count follows the locks of its wave, so that it has seen the locked rows as the cache has them.
+  statements.sort(([a], [b]) => Number(a.filter.kind === 'count') - Number(b.filter.kind === 'count'))
+  const sent = statements.map((reads) => (isCount(reads[0]) ? count(reads) : list(reads)))
+  const clock = readClockIfNeeded(
+    table,
+    statements.map(([{ filter }]) => filter.selection),
+  )
+  return clock === null ? sent : [...sent, clock.then(() => () => 0)]
+}
