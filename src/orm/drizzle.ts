@@ -52,8 +52,15 @@ export interface SqliteRunResult {
 
 type Has<Values, Kind> = [Extract<Values, Kind>] extends [never] ? false : true
 
+/** In Drizzle 1.0, the table classes of all engines have the same type. */
+type TableOfDialect<Dialect, TableClass> = ByVersion<TableClass, { readonly _: { readonly dialect: Dialect } }>
+
 type ByEngine<Tables, OnPostgres, OnMysql, OnSqlite> =
-  Has<Tables, PgTable> extends true ? OnPostgres : Has<Tables, MySqlTable> extends true ? OnMysql : OnSqlite
+  Has<Tables, TableOfDialect<'pg', PgTable>> extends true
+    ? OnPostgres
+    : Has<Tables, TableOfDialect<'mysql', MySqlTable>> extends true
+      ? OnMysql
+      : OnSqlite
 
 /** @ts-ignore Only in Drizzle 0.x. */
 type Sqlite0<Schema extends AnySchema> = import('drizzle-orm/sqlite-core').BaseSQLiteDatabase<'async', SqliteRunResult, Schema>
