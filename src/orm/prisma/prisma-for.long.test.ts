@@ -282,7 +282,7 @@ for (const { engine, title, isMissing } of ormEngines) {
         expect(() => prismaFor(shop.handle, newClient, { schema: 'blog' })).toThrow("'schema'")
         expect(() => prismaFor(shop.handle, newClient, { timestampFormat: 'iso' as never })).toThrow("'iso8601' or 'unixepoch-ms'")
         expect(await messageOf(() => own)).toContain('must use the adapter that its function receives')
-        expect(await messageOf(() => Object.assign(newClient(ownAdapter()), { _clientVersion: '6.19.0' }))).toContain('Prisma 7 or newer')
+        expect(await messageOf(() => Object.assign(newClient(ownAdapter()), { _clientVersion: '6.19.0' }))).toContain('needs Prisma 7,')
       })
     }
 

@@ -70,7 +70,7 @@ function checkClient(created: unknown): PrismaClient {
   if (Number.parseInt(client._clientVersion ?? '', 10) < majorVersionMin)
     throw new HeadraceError(
       'option-invalid',
-      `prismaFor needs Prisma ${majorVersionMin} or newer, but Prisma ${client._clientVersion} generated this client. Upgrade Prisma, and run prisma generate.`,
+      `prismaFor needs Prisma ${majorVersionMin}, but Prisma ${client._clientVersion} generated this client. Install prisma@${majorVersionMin} and @prisma/client@${majorVersionMin}, and run prisma generate.`,
     )
   return created as PrismaClient
 }
