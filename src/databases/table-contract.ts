@@ -31,6 +31,11 @@ export interface ValueType {
    * their values as equal. Returns null unless the database is certain to sort the value in this way.
    */
   rank?(value: NonNull): Rank | null
+  /**
+   * Converts a written value for which `store` returns `unknown`, as the column would, for example by rounding it.
+   * Does not apply to a key or a condition, which the database compares unrounded.
+   */
+  readonly coerce?: (value: NonNull) => NonNull
   /** True if the values are numbers that are read as strings. */
   readonly isDecimal?: boolean
   /**

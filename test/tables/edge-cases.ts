@@ -10,6 +10,7 @@ import { describeCatalogFacts } from './catalog-facts.ts'
 import { describeKeyOrder } from './key-order.ts'
 import { describeOrdinarySchemas } from './ordinary-schemas.ts'
 import { byEngine, trigger } from './schemas.ts'
+import { describeStoredValues } from './stored-values.ts'
 
 interface EdgeCase {
   /** The statements that create the table `a`, and optionally the table `b`. Both tables have the key column `id`. */
@@ -241,6 +242,7 @@ export function describeEdgeCases(engine: Engine): void {
   describeCatalogFacts(engine)
   describeKeyOrder(engine)
   describeOrdinarySchemas(engine)
+  describeStoredValues(engine)
 
   describe('a batch', () => {
     it.each(Object.entries(casesOn(engine)))('%s', async (_, { statements, steps, outcomes, values }) => {

@@ -32,7 +32,51 @@ const auction = [
 ]
 const readCode: Step = async ({ bid }) => accept((await bid.get(1))?.code ?? null)
 
+const surveys: Record<Engine, string> = {
+  sqlite: `create table survey (id text primary key not null, answers jsonb not null default '{}', tags text default '{}',
+    score real default 0.0, fee decimal default 0, updatedAt datetime)`,
+  postgres: `create table survey (id text primary key, answers jsonb not null default '{}', tags text[] default array[]::text[],
+    score real default 0.0, fee numeric(9,2) default 0, "updatedAt" timestamp(0))`,
+  mariadb: `create table survey (id varchar(191) primary key, answers json not null default ('{}'), tags text default ('{}'),
+    score float default 0, fee decimal(9,2) default 0, updatedAt datetime) collate utf8mb4_unicode_ci`,
+}
+const noon = Date.UTC(2026, 0, 1, 12)
+
 export function describeOrdinarySchemas(engine: Engine): void {
+  describe('a column that converts its values', () => {
+    it('keeps a hot row batched', async () => {
+      const indexes = engine === 'postgres' ? ['create index on survey using gin (answers)'] : []
+      const { batch } = await start(engine, [surveys[engine], ...indexes], ['survey'])
+      const read: Step = async ({ survey }) => accept(await survey.get('s'))
+      const answer =
+        (question: string): Step =>
+        async ({ survey }) => {
+          const row = { ...(await survey.get('s')) }
+          survey.update('s', {
+            answers: JSON.stringify({ ...JSON.parse(row.answers), [question]: ['é', 0.5, 'x'.repeat(300)] }),
+            tags: `{"${question}","b"}`,
+            score: row.score + 1 / 3,
+            fee: engine === 'sqlite' ? 1 : Number(row.fee) + 0.125,
+            updatedAt: new Date(noon + 600),
+          })
+        }
+      const { outcomes, reasons } = await batch(({ survey }) => survey.insert({ id: 's' }), answer('why not'), answer('who'), read)
+      expect(reasons).toEqual([])
+      expect(outcomes).toEqual([null, null, null, ...(await batch(read)).outcomes])
+    })
+
+    if (engine === 'sqlite') return
+    it('does not round a key that is searched for', async () => {
+      const { batch } = await start(engine, ['create table a (id decimal(4,2) primary key)'], ['a'])
+      const reads = ['1.005', '1.01'].map(
+        (id): Step =>
+          async ({ a }) =>
+            accept(await a.get(id)),
+      )
+      expect((await batch(({ a }) => a.insert({ id: '1.005' }), ...reads)).outcomes).toEqual([null, null, { id: '1.01' }])
+    })
+  })
+
   describe('a foreign key with an action', () => {
     it('causes a fallback only for a write that can cascade', async () => {
       const { batch } = await start(engine, auction, ['person', 'lot', 'bid'])

@@ -89,7 +89,10 @@ function constantOf(sql: string | null, type: ValueType): Predicted {
   if (/^(true|false)$/i.test(sql)) return sql.toLowerCase() === 'true'
   if (/^(0|-?[1-9]\d{0,8})$/.test(sql)) return Number(sql)
   if (/^-?\d+\.\d+$/.test(sql) && type.arithmetic !== undefined) return sql
-  return /^'([^'\\]*)'$/.exec(sql)?.[1] ?? unknown
+  const quoted = /^'([^'\\]*)'$/.exec(sql)?.[1]
+  // A floating-point column. With more decimal places, SQLite's parser may get the last bit wrong.
+  if (type.store(0.5) === 0.5 && /^-?\d{1,9}(\.\d{1,3})?$/.test(quoted ?? sql)) return Number(quoted ?? sql)
+  return quoted ?? unknown
 }
 
 /** Runs a read of Headrace's own, whose text is built at run time. */

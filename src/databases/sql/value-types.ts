@@ -64,7 +64,14 @@ export function decimal(precision = 100, scale?: number): ValueType {
     return decimalText(unitsOf(String(a), places) + unitsOf(String(b), places), places)
   }
   const fold = (stored: NonNull): string => (String(stored).includes('.') ? String(stored).replace(/\.?0*$/, '') : String(stored))
-  return { store, fold, rank: decimalRank, isDecimal: true, arithmetic: { amount: store, sum } }
+  const coerce = (value: NonNull): NonNull => {
+    const digits = String(value)
+    // MySQL reads at most 30 decimal places exactly. All engines round a half away from zero.
+    if (scale === undefined || typeof value === 'object' || !/^-?\d{1,30}\.\d{1,30}$/.test(digits) || scaleOf(digits) <= scale) return value
+    const [units, step] = [unitsOf(digits, scaleOf(digits)), 10n ** BigInt(scaleOf(digits) - scale)]
+    return decimalText((units + (units < 0n ? -step : step) / 2n) / step, scale)
+  }
+  return { store, coerce, fold, rank: decimalRank, isDecimal: true, arithmetic: { amount: store, sum } }
 }
 
 export function text(lengthMax: number, fold: (stored: string) => string | null = (stored) => stored): ValueType {
@@ -87,13 +94,29 @@ export function bytes(lengthMin: number, lengthMax: number): ValueType {
 /** The upper limit of the range that the timestamp types of all engines can store. */
 const timestampMsMax = Date.UTC(2038, 0, 1)
 
+/** PostgreSQL rounds a half away from this time. */
+const roundedMsMin = Date.UTC(2000, 0, 1)
+
+/** How an engine converts a value that is written to a timestamp column. */
+export interface TimestampInput {
+  /** Rounds a number of the column's steps. */
+  readonly round: (steps: number) => number
+  /** Formats a date as the text that an ORM sends. */
+  readonly textOf: (isoText: string) => string
+}
+
 /** Creates the type of a timestamp column with `places` digits of fractional seconds. */
-export function timestamp(places: number, msMax = timestampMsMax): ValueType {
+export function timestamp(places: number, { round, textOf }: TimestampInput, msMax = timestampMsMax): ValueType {
   const stepMs = 10 ** Math.max(0, 3 - places)
   const stepMicroseconds = 10 ** (6 - places)
   const fits = (date: Date): boolean => date.getTime() % stepMs === 0 && microsecondsOf(date) % stepMicroseconds === 0
   const { store } = passThroughType((value) => isDate(value) && value.getTime() >= 1_000 && value.getTime() < msMax && fits(value))
-  return { store, fold: (stored) => instantText(stored as Date), rank: (value) => timeRank(value, stepMicroseconds) }
+  const coerce = (value: NonNull): NonNull => {
+    const date = typeof value === 'string' ? new Date(value.replace(' ', 'T').replace(/Z?$/, 'Z')) : value
+    if (!isDate(date) || !(date.getTime() >= roundedMsMin) || microsecondsOf(date) > 0) return value
+    return date === value || textOf(date.toISOString()) === value ? new Date(round(date.getTime() / stepMs) * stepMs) : value
+  }
+  return { store, coerce, fold: (stored) => instantText(stored as Date), rank: (value) => timeRank(value, stepMicroseconds) }
 }
 
 const isUuid = (value: NonNull): value is string => typeof value === 'string' && /^[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}$/i.test(value)
@@ -122,6 +145,28 @@ export const double: ValueType = {
   ...passThroughType((value) => typeof value === 'number' && (Object.is(value, 0) || (Math.abs(value) > 1e-9 && Math.abs(value) < 1e15))),
   rank: doubleRank,
 }
+
+/** Returns the number with the fewest digits that represents the same 32-bit float, for example 0.1 instead of 0.10000000149011612. */
+export function shortestFloat(value: number): number {
+  for (let digits = 6; digits <= 9; digits++) {
+    const short = Number(value.toPrecision(digits))
+    if (Math.fround(short) === value) return short
+  }
+  return value
+}
+
+/** A 32-bit float. Engines break ties differently, both between two floats and between two shortest numbers. */
+export const float: ValueType = {
+  store(value) {
+    if (typeof value !== 'number' || double.store(value) === unknown || Math.abs(value) >= 1e7) return unknown
+    const stored = Math.fround(value)
+    const [short, mirrored] = [shortestFloat(stored), 2 * value - stored]
+    const isBetweenFloats = value !== stored && Math.fround(mirrored) === mirrored
+    return isBetweenFloats || (short !== stored && Number(stored.toPrecision(10)) === stored) ? unknown : short
+  },
+  fold: () => null,
+}
+
 export const oneOf = (labels: readonly string[]): ValueType => passThroughType((value) => labels.includes(value as string))
 
 /**

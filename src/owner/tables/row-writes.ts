@@ -126,7 +126,8 @@ function newShape(
 }
 
 /** Predicts the row's contents after the write. Returns null if the row does not exist afterwards. */
-export function rowAfter({ shape, values }: Write, before: PredictedRow | null): PredictedRow | null {
+export function rowAfter(write: Write, before: PredictedRow | null): PredictedRow | null {
+  const { shape, values } = write
   const { table, method } = shape
   if (method === 'delete' || (before === null && !shape.createsRows)) return null
   const row: Record<string, Predicted> = {}
@@ -138,10 +139,10 @@ export function rowAfter({ shape, values }: Write, before: PredictedRow | null):
   }
   if (isNew) {
     for (const column of table.schema.columns.values())
-      set(column.name, Object.hasOwn(values, column.name) ? column.store(values[column.name] as SqlValue) : column.defaultValue)
+      set(column.name, Object.hasOwn(values, column.name) ? storedIn(column, write) : column.defaultValue)
   } else {
     for (const name in before) row[name] = before[name] as Predicted
-    for (const column of shape.set) set(column.name, column.store(values[column.name] as SqlValue))
+    for (const column of shape.set) set(column.name, storedIn(column, write))
     for (const column of shape.added) set(column.name, sumOf(column, before[column.name], values[column.name] as NonNull))
   }
   for (const name of table.computed) set(name, unknown)
@@ -149,6 +150,13 @@ export function rowAfter({ shape, values }: Write, before: PredictedRow | null):
   recordStandIns(table.schema.columns.values(), row, before, values)
   recordDefaultTimes(table, row, isNew ? null : before, values)
   return row
+}
+
+function storedIn(column: ColumnSchema, { shape, values }: Write): Predicted {
+  const value = values[column.name] as SqlValue
+  const stored = column.store(value)
+  if (stored !== unknown || value === null || column.type.coerce === undefined || shape.table.key.includes(column.name)) return stored
+  return column.store(column.type.coerce(value))
 }
 
 function sumOf(column: ColumnSchema, value: Predicted | undefined, amount: NonNull): Predicted {
@@ -162,9 +170,11 @@ function sumOf(column: ColumnSchema, value: Predicted | undefined, amount: NonNu
 }
 
 /** Returns true if the database is certain to accept every value of the write. */
-export function isCertain({ shape: { method, columns, added }, values }: Write): boolean {
+export function isCertain(write: Write): boolean {
+  const { values } = write
+  const { method, columns, added } = write.shape
   const isAmount = ({ name, type }: ColumnSchema): boolean => (type.arithmetic?.amount(values[name] as NonNull) ?? unknown) !== unknown
-  return added.every(isAmount) && (method === 'add' || columns.every((column) => column.store(values[column.name] as SqlValue) !== unknown))
+  return added.every(isAmount) && (method === 'add' || columns.every((column) => storedIn(column, write) !== unknown))
 }
 
 /**

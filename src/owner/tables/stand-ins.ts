@@ -10,7 +10,7 @@ import { type ColumnSchema, unknown } from '../../databases/table-contract.ts'
 import type { PredictedRow } from './declared-table-registry.ts'
 
 const standIns = new WeakMap<PredictedRow, Partial<Row>>()
-const samples = [1, new Date('2000-01-01'), false, '00000000-0000-0000-0000-000000000000'] as const
+const samples = [1, new Date('2000-01-01'), false, '00000000-0000-0000-0000-000000000000', '{}'] as const
 
 /** Returns the stand-ins of a row by column, or undefined if all of its values are known. A column may lack a stand-in. */
 export const standInsOf = (row: PredictedRow): Partial<Row> | undefined => standIns.get(row)

@@ -11,6 +11,7 @@ import { clockColumn, clockIn, guardedByChecks } from '../../sql/time-defaults.t
 import { selectAndCheckMarks } from '../system-tables/id-marks.ts'
 import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import { bytesRank, codePointRank } from '../../sql/ranks.ts'
+import { printedJson, verbatimJson } from '../../sql/json-types.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type NonNull, type TableCatalog, unknown, type ValueType } from '../../table-contract.ts'
 import { linesOf, namesIn, periodColumnsOf, primaryKeyOf, uniqueIndexesOf, uniqueKeysOf } from './definition.ts'
@@ -41,7 +42,7 @@ function triggersSql(name: string): string {
 }
 
 const tableQuery = (name: string): string =>
-  `select table_schema as schema_name, table_name as name, ${triggersSql(name)} as has_triggers, table_type as kind
+  `select table_schema as schema_name, table_name as name, ${triggersSql(name)} as has_triggers, table_type as kind, version() as server
 from information_schema.tables where ${tableCondition(name)}`
 
 /**
@@ -87,18 +88,20 @@ export const tableCatalog: TableCatalog = {
     const schemaName = textOf(table['schema_name'])
     const identity = `${schemaName}.${textOf(table['name'])}`
     const foreignKeys = foreignKeyLines.map((line) => foreignKeyOf(line, schemaName))
+    const isMariadb = /mariadb/i.test(textOf(table['server']))
     const columnMetadata = columns.map((column) => {
       const extra = textOf(column['extra'])
       const line = lines.find((each) => each.startsWith(`${quoted(String(column['name']))} `))
+      const type = valueTypeOf(column, isMariadb)
       return {
         name: String(column['name']),
-        type: valueTypeOf(column),
+        type: jsonCheck.test(line ?? '') ? verbatimJson(type) : type,
         isNotNull: column['nullable'] === 'NO',
         defaultSql: line === undefined || /auto_increment/i.test(extra) ? 'unknown' : defaultIn(line),
         isComputed: /(virtual|stored) generated|persistent|on update/i.test(extra),
       }
     })
-    const checks = lines.flatMap((line) => /\b(?:CHECK|AS) \(.*|KEY .*\(.*\(.*/.exec(line) ?? [])
+    const checks = lines.flatMap((line) => /\b(?:CHECK|AS) \(.*|KEY .*\(.*\(.*/.exec(line.replace(jsonCheck, '$1')) ?? [])
     const relations = [...uniqueIndexesOf(lines), ...foreignKeys.flatMap((key) => key.columns)]
     const indexes = lines.flatMap((line) => /^(?:PRIMARY |UNIQUE )?KEY [^(]*(\(.*)/.exec(line)?.[1] ?? [])
     const indexed = columnSchemasOf(columnMetadata, checks, indexes)
@@ -168,10 +171,16 @@ export const tableCatalog: TableCatalog = {
 /** MySQL 8 returns some columns of information_schema as bytes. */
 const textOf = (value: unknown): string => (value instanceof Uint8Array ? Buffer.from(value).toString() : String(value))
 
+/** Matches the definition of a column whose only check is the one that makes it a JSON column on MariaDB. The value type makes that check. */
+const jsonCheck = /^((`[^`]+`) longtext .*) CHECK \(json_valid\(\2\)\)$/
+
 function defaultIn(line: string): string | null {
   const [, found = null] = /^(?:`[^`]*`)+(?:[^']|'(?:[^'\\]|\\.)*')*? DEFAULT (.*?)(?: CHECK \(.*)?$/.exec(line) ?? []
   // The server prints definitions in utf8mb3, and replaces every other character, such as an emoji.
-  return found !== null && /[?\ufffd]/.test(found) ? 'unknown' : found
+  if (found === null || /[?\ufffd]/.test(found)) return found && 'unknown'
+  // The default of a JSON or TEXT column is an expression on MySQL.
+  if (/^\(?json_(array|object)\(\)\)?$/.test(found)) return found.includes('array') ? "'[]'" : "'{}'"
+  return /^\(_utf8mb4('[ -&(-[\]-~]*')\)$/.exec(found)?.[1] ?? found
 }
 
 function foreignKeyOf(line: string, schemaName: string): ForeignKey {
@@ -193,7 +202,10 @@ const datetimeMsMax = Date.UTC(10_000, 0, 1)
 
 const isSortedWhole = (value: NonNull): boolean => (value as string | Uint8Array).length <= sortedLengthMax
 
-function valueTypeOf(column: Row): ValueType {
+/** MySQL's JSON parser may get the last bit of a longer number wrong. */
+const jsonDigitsMax = 15
+
+function valueTypeOf(column: Row, isMariadb: boolean): ValueType {
   const [, name = '', details = '', flags = ''] = /^(\w+)(?:\((.*)\))?(.*)$/s.exec(textOf(column['type'])) ?? []
   const [first = 0, second = 0] = details.split(',').map(Number)
   const length = Number(column['length'])
@@ -208,11 +220,16 @@ function valueTypeOf(column: Row): ValueType {
   if (/^(var)?char$/.test(name)) return textTypeOf(column, length)
   // The TEXT types report their length in bytes, and a character takes up to four bytes.
   if (name.endsWith('text')) return textTypeOf(column, Math.min(length / 4, 1_000_000))
+  const input = { round: isMariadb ? Math.floor : Math.round, textOf: (isoText: string) => isoText.slice(0, -1).replace('T', ' ') }
   switch (name) {
     case 'decimal':
       return second === 0 ? types.integer(1n - 10n ** BigInt(first), 10n ** BigInt(first) - 1n) : types.decimal(first, second)
     case 'double':
       return details === '' ? types.double : types.opaque
+    case 'float':
+      return details === '' ? types.float : types.opaque
+    case 'json':
+      return printedJson(undefined, jsonDigitsMax)
     case 'binary':
     case 'varbinary':
       return { ...types.bytes(name === 'binary' ? length : 0, length), rank: (value) => (isSortedWhole(value) ? bytesRank(value) : null) }
@@ -221,9 +238,9 @@ function valueTypeOf(column: Row): ValueType {
     case 'date':
       return types.date
     case 'datetime':
-      return types.timestamp(first, datetimeMsMax)
+      return types.timestamp(first, input, datetimeMsMax)
     case 'timestamp':
-      return types.timestamp(first)
+      return types.timestamp(first, input)
     default:
       return types.opaque
   }

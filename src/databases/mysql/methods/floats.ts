@@ -8,6 +8,7 @@ import { execute, rowsOf, shortFloatsOf } from '../../../connections/mysql/resul
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row, SqlValue } from '../../contract.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
+import { shortestFloat } from '../../sql/value-types.ts'
 import { isLossyFloat } from './columns.ts'
 import { variablesOf } from './session-variables.ts'
 
@@ -46,15 +47,6 @@ export async function restoreFloatPrecision(rows: Row[], connection: Connection,
         row[name] = shortestFloat(stored)
     }
   }
-}
-
-/** Returns the number with the fewest digits that represents the same FLOAT, for example 0.1 instead of 0.10000000149011612. */
-export function shortestFloat(value: number): number {
-  for (let digits = 6; digits <= 9; digits++) {
-    const short = Number(value.toPrecision(digits))
-    if (Math.fround(short) === value) return short
-  }
-  return value
 }
 
 /**

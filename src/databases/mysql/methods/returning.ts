@@ -18,7 +18,7 @@ import { assertAllReturned, notReturnedError, positionsColumn } from '../../sql/
 import { quoted, type TableMetadata } from '../catalog/table-metadata.ts'
 import { type Literals, lookupStatement } from './updates.ts'
 import { type Column, isLossyFloat, valueLiteral } from './columns.ts'
-import { shortestFloat } from './floats.ts'
+import { shortestFloat } from '../../sql/value-types.ts'
 import { storedKeysOf } from './existing-rows.ts'
 import { insert, insertEach, insertHead, valuesOf } from './inserts.ts'
 import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'

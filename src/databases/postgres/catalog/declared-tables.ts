@@ -10,6 +10,8 @@ import { clockColumn, clockIn } from '../../sql/time-defaults.ts'
 import { awaitPreparedSql } from './prepared-writers.ts'
 import { clockSql, nowSql, timeDefaultsOf } from './time-defaults.ts'
 import { codePointRank } from '../../sql/ranks.ts'
+import { arrayType } from './array-type.ts'
+import { printedJson, verbatimJson } from '../../sql/json-types.ts'
 import * as types from '../../sql/value-types.ts'
 import { type ForeignKey, type NonNull, type TableCatalog, type TableSchema, unknown, type ValueType } from '../../table-contract.ts'
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
@@ -148,7 +150,8 @@ const describeQuery = (
       'isBinary', ${hasBinaryCollation},
       'isExact', not exists (select from pg_collation where not collisdeterministic and oid = any(attcollation
         || array(select id from pg_index, unnest(indkey::int2[], indcollation::oid[]) k (n, id) where indrelid = attrelid and indisunique and n = attnum))),
-      'indexColumnsMax', (select coalesce(max(indnatts), 0) from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])),
+      'indexColumnsMax', (select coalesce(max(indnatts), 0) from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])
+        and not (atttypid = 'jsonb'::regtype and exists (select from pg_class i join pg_am on pg_am.oid = i.relam where i.oid = indexrelid and amname = 'gin'))),
       'sequence', ${sequenceOfColumn})
     from pg_attribute c join pg_type on pg_type.oid = atttypid left join pg_attrdef on adrelid = attrelid and adnum = attnum
     where attrelid = t.oid and attnum > 0 and not attisdropped order by attnum),
@@ -227,7 +230,7 @@ interface TableDescription {
     readonly isBinary?: boolean | null
     /** False if the column, or a unique index on it, may treat different strings as equal. */
     readonly isExact: boolean
-    /** The number of columns of the widest index on this column. */
+    /** The number of columns of the widest index on this column. A GIN index on `jsonb` does not count, because it takes any value. */
     readonly indexColumnsMax: number
     readonly sequence: string | null
   }[]
@@ -353,6 +356,7 @@ export const tableCatalog: TableCatalog = {
 
 /** Removes the type from a literal default. Another type than the column's may change the value, as `inet` does in a text column. */
 function withoutPlainCast({ defaultSql, type }: TableDescription['columns'][number]): string | null {
+  if (/^ARRAY\[\]::[\w ."(),]+\[\]$/.test(defaultSql ?? '') && type.endsWith('[]')) return "'{}'"
   const [, value, cast = ''] = /^('[^']*')::(.*)$/.exec(defaultSql ?? '') ?? []
   const isPlain = cast === type.replace(/\([\d,]*\)/, '') || /^(text|character varying|integer|bigint|numeric)$/.test(cast)
   return value !== undefined && isPlain ? value : defaultSql
@@ -390,6 +394,9 @@ export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax }
   const [first, second] = /\((.*)\)/.exec(type)?.[1]?.split(',').map(Number) ?? []
   const lengthMax = indexColumnsMax > 0 ? indexedLengthMax / indexColumnsMax : 1_000_000
   const fold = isExact ? undefined : (): null => null
+  // The binary form of an array or of JSON can take more room in an index than its text.
+  const nestedLengthMax = lengthMax / 4
+  if (type.endsWith('[]')) return arrayType(valueTypeOf({ type: type.slice(0, -2), labels, isExact, indexColumnsMax }), nestedLengthMax)
   switch (type.replace(/\([\d,]*\)/, '')) {
     case 'smallint':
       return types.signedInteger(16)
@@ -401,6 +408,12 @@ export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax }
       return types.decimal(first, second)
     case 'double precision':
       return types.double
+    case 'real':
+      return types.float
+    case 'json':
+      return verbatimJson({ ...types.opaque, store: types.text(lengthMax).store })
+    case 'jsonb':
+      return printedJson(nestedLengthMax)
     case 'boolean':
       return types.boolean
     case 'text':
@@ -416,7 +429,7 @@ export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax }
       return types.date
     case 'timestamp with time zone':
     case 'timestamp without time zone':
-      return types.timestamp(first ?? 6, timestampMsMax)
+      return types.timestamp(first ?? 6, { round: Math.round, textOf: (isoText) => isoText }, timestampMsMax)
     default:
       return types.opaque
   }

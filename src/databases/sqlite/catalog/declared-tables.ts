@@ -199,10 +199,18 @@ function valueTypeOf(type: string, collation: string | undefined, isUtf8: boolea
     types.withConversion(stored, (value) => (isDate(value) ? value.toISOString() : types.booleanAsNumber(value)))
   const integerType = withSqliteConversion({ ...types.signedInteger(64), rank })
   if (/int/i.test(type)) return integerType
-  if (/char|clob|text/i.test(type))
-    return withSqliteConversion({ ...types.text(lengthMax, folds.get(collation) ?? (() => null)), rank: textRank })
+  const textType = types.text(lengthMax, folds.get(collation) ?? (() => null))
+  if (/char|clob|text/i.test(type)) return withSqliteConversion({ ...textType, rank: textRank })
   if (/blob|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
   if (/real|floa|doub/i.test(type)) return types.double
+  if (/date|time|json/i.test(type)) return withSqliteConversion({ ...textOrInteger(textType), rank })
   // Do not predict sums for decimal columns. SQLite stores a fractional decimal as a double, so every addition is rounded.
   return /dec|num|money/i.test(type) ? { store: integerType.store, fold: integerType.fold, rank } : integerType
+}
+
+/** The type of a column with numeric affinity that is meant for text, such as DATETIME. It keeps a text that is no number. */
+function textOrInteger(text: ValueType): ValueType {
+  const integer = types.signedInteger(64)
+  const typeOf = (value: NonNull): ValueType => (typeof value === 'string' && /[^\s\d.e+-]|\d-/i.test(value) ? text : integer)
+  return { store: (value) => typeOf(value).store(value), fold: (stored) => typeOf(stored).fold(stored) }
 }
