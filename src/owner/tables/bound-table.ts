@@ -15,6 +15,8 @@ export interface BoundTable {
   /** Set if PostgreSQL declarations name the table both without a schema, as `schema` does, and with this name. */
   readonly qualifiedName: string | null
   readonly key: readonly string[]
+  /** Empty if the table has none. See `id-column.ts`. */
+  readonly idColumn: string
   /** True if any of the table commands that are applied together may write to the table. Then reads lock their rows. */
   readonly isWritable: boolean
   /** True if the database itself keeps a transaction from missing or overwriting the rows that another transaction inserts. */

@@ -13,6 +13,7 @@ import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
 import { cascadesFrom, cascadesInto } from './cascades.ts'
+import { idColumnOf } from './id-column.ts'
 import type { InsertTimes } from './insert-times.ts'
 import { markIfSpanning, preparedWaitOf } from './locks-across-databases.ts'
 import type { DeclaredTable, TableSchemas } from './schemas.ts'
@@ -190,6 +191,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     schema,
     qualifiedName: plain === undefined ? null : (qualified?.schema.name ?? null),
     key,
+    idColumn: idColumnOf(schema, key),
     isWritable,
     isSerializable: engine === 'sqlite' || readsSnapshot,
     readsSnapshot,

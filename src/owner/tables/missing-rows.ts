@@ -16,6 +16,7 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable } from './bound-table.ts'
 import { idOf, nameOf } from './declared-table-registry.ts'
+import { idTextOf } from './reserved-ids.ts'
 import { leavesRowUnlocked, shapeOf, type Write } from './row-writes.ts'
 import { LastUse } from './write-buffer.ts'
 
@@ -78,7 +79,9 @@ class KnownRows {
   readonly locksAtMiss = new Map<string, number>()
   readonly misses: Use[] = []
   readonly blindWrites: BlindWrite[] = []
-  /** The ids from `nextId` that the handler has not read. An update or a delete of such an id depends on no missing row. */
+  /** By the text of an id from `nextId`: the time of the call. */
+  idsAt: Map<string, number> | null = null
+  /** The keys with such an id that the handler has not read. An update or a delete of such a key depends on no missing row. */
   reserved: Set<string> | null = null
   /** The keys whose rows were locked before the run's first call on the table. */
   lockedFirst: Set<string> | null = null
@@ -125,17 +128,26 @@ export class MissingRows {
   recordFound(table: BoundTable, rows: readonly Row[], time: number): void {
     if (table.isWritable && rows.length > 0) this.lockCount += 1
     const known = this.#tables.get(table)
-    if (known === undefined || known.misses.length === 0 || rows.length === 0) return
+    if (known === undefined || (known.misses.length === 0 && known.idsAt === null) || rows.length === 0) return
     for (const row of rows) this.recordRead({ table, where: row }, false, time)
     known.createdAt = time + 1
   }
 
   /** Records an id from `nextId`, which a row may have all the same if it was inserted with an explicit id. */
   recordId(table: BoundTable, id: SqlValue, time: number): void {
-    const wasRead = this.#tables.get(table)?.missingAt.has(String(id)) === true
-    const known = this.#record(table, { [table.key[0] as string]: id }, true, time)
+    const known = entryOf(this.#tables, table, () => new KnownRows())
+    known.idsAt = (known.idsAt ?? new Map()).set(String(id), time)
+    if (table.key.length === 1) this.#recordIfReserved(table, known, { [table.idColumn]: id }, String(id))
+  }
+
+  /** Every key with an id from `nextId` was missing at that time. The other columns of a key are known only from a write. */
+  #recordIfReserved(table: BoundTable, known: KnownRows, values: Row, name: string): void {
+    const time = known.idsAt?.get(idTextOf(table, values))
+    const missingAt = known.missingAt.get(name)
+    if (time === undefined || time <= (missingAt ?? -1)) return
+    this.#record(table, values, true, time)
     // AUTO_INCREMENT may give the id to another program's row.
-    if (!wasRead && table.schema.autoIncrement === undefined) known.reserved = (known.reserved ?? new Set()).add(String(id))
+    if (missingAt === undefined && table.schema.autoIncrement === undefined) known.reserved = (known.reserved ?? new Set()).add(name)
   }
 
   #record(table: BoundTable, values: Row, isMissing: boolean, time: number, id = idOf(table, table.key, values)): KnownRows {
@@ -172,6 +184,7 @@ export class MissingRows {
     const { table, method } = shape
     const name = nameOf(table, values, id)
     if (known.lockedAt.has(name)) return write
+    this.#recordIfReserved(table, known, values, name)
     const missingAt = known.missingAt.get(name)
     const mayBeCreatedAt = Math.max(this.#sideEffectAt, id === null ? known.createdAt : known.createdUncomparedAt)
     if (missingAt !== undefined && missingAt >= mayBeCreatedAt) {

@@ -40,6 +40,27 @@ describe.skipIf(missing !== null)(`on mariadb${skipSuffix(missing)}`, { timeout:
     }
   })
 
+  it("leaves another program's row with a composite key unchanged, and needs a unique index to notice such a row", async () => {
+    const create = (name: string, index: string): string =>
+      `create table ${name} (shop integer, id integer auto_increment, n integer, primary key (shop, id), ${index} (id))`
+    const { handle, runExternal } = await openDatabase('mariadb', `${create('line', 'unique')}; ${create('loose', 'key')}`)
+    const shop = await startSteps({ line: table(handle, 'line').key('shop', 'id'), loose: table(handle, 'loose').key('shop', 'id') })
+    for (const method of ['upsert', 'update']) {
+      let taken: unknown
+      const step: Step = async ({ line }) => {
+        const id = await line.nextId()
+        while (taken === undefined) {
+          await runExternal('insert into line (shop, n) values (70, 100)')
+          taken = (await runExternal(`select id from line where id = ${id}`))[0]?.['id']
+        }
+        if (method === 'upsert') line.upsert({ shop: 70, id, n: 1 })
+        else line.update({ shop: 70, id }, { n: 1 })
+      }
+      expect([await shop.batch(step), await runExternal(`select n from line where id = ${taken}`)], method).toEqual([[null], [{ n: 100 }]])
+    }
+    expect(await shop.batch(({ loose }) => loose.nextId())).toEqual([expect.stringContaining("needs a unique index on 'id' alone")])
+  })
+
   it('skips the first id that another owner has reserved', async () => {
     const { handle, runExternal } = await openDatabase('mariadb', autoIncrementSchema('mariadb'))
     const [one, two] = [
@@ -58,6 +79,22 @@ describe.skipIf(missing !== null)(`on mariadb${skipSuffix(missing)}`, { timeout:
 const postgresMissing = serverMissing('postgres')
 
 describe.skipIf(postgresMissing !== null)(`on postgres${skipSuffix(postgresMissing)}`, { timeout: 60_000 }, () => {
+  it('gives ids for the identity column of a partitioned table, without a fallback', async () => {
+    const { handle, runExternal } = await openDatabase(
+      'postgres',
+      `create table line (id bigint generated always as identity, at timestamptz, n integer, primary key (at, id)) partition by range (at);
+        create table line_rest partition of line default`,
+    )
+    const shop = await startSteps({ line: table(handle, 'line', { triggersSet: [] }).key('at', 'id') })
+    let runs = 0
+    const create: Step = async ({ line }) => {
+      runs += 1
+      line.insert({ at: new Date('2030-01-01'), id: await line.nextId(), n: runs })
+    }
+    expect([await shop.batch(create, create, create), runs]).toEqual([[null, null, null], 3])
+    expect(await runExternal('select id::int from line order by id')).toEqual([{ id: 1 }, { id: 2 }, { id: 3 }])
+  })
+
   it('refuses a sequence for as long as it has CYCLE', async () => {
     const { handle, runExternal } = await openDatabase('postgres', 'create table line (id serial primary key)')
     const shop = await startSteps({ line: table<{ id: number }>(handle, 'line').key('id') })

@@ -14,7 +14,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import type { BoundTable } from './bound-table.ts'
-import { nameOf } from './declared-table-registry.ts'
+import { idOf } from './declared-table-registry.ts'
 import { keyOf, select, type Write } from './row-writes.ts'
 
 const gapMin = 8
@@ -23,13 +23,13 @@ const collisionsMax = 8
 /** Converts an id to the type that the database returns: a number if it is a safe integer, and otherwise a bigint. */
 export const idValue = (id: bigint): number | bigint => (id <= Number.MAX_SAFE_INTEGER ? Number(id) : id)
 
-export const isGeneratedByEngine = ({ schema, key }: BoundTable): boolean => schema.autoIncrement === key[0]
+export const isGeneratedByEngine = ({ schema, idColumn }: BoundTable): boolean => schema.autoIncrement === idColumn
 
 /** A table may be declared with several keys. */
 export const isSameTable = (a: BoundTable, b: BoundTable): boolean => a.database === b.database && a.schema.identity === b.schema.identity
 
-/** Returns the text of the row's id, or '' if it has none. `table` is a declaration with the id as its key. */
-export const idTextOf = (table: BoundTable, row: Row): string => (row[table.key[0] as string] === undefined ? '' : nameOf(table, row))
+/** Returns the text of the row's id, or '' if it has none that can be compared. `table` is a declaration with the id in its key. */
+export const idTextOf = (table: BoundTable, row: Row): string => idOf(table, [table.idColumn], row) ?? ''
 
 /** What the earlier runs of a command have shown. */
 export interface IdHistory {
@@ -65,13 +65,13 @@ export class ReservedIds {
     if (!isGeneratedByEngine(table)) return idValue(await reserve(table, 0))
     const { collisions, passed } = this.#history
     const gap = collisions === 0 ? 0 : gapMin * 4 ** (collisions - 1)
-    const { catalog, database, schema, key } = table
+    const { catalog, database, schema, idColumn } = table
     if (catalog.lowestIdFrom === undefined) return idValue(await reserve(table, gap, () => (this.#collision = table)))
     const ids = entryOf(this.#tables, table, () => new TableIds())
     const reused = passed.get(table.id)?.[ids.given.length]
     if (reused !== undefined)
       this.#check(
-        catalog.lowestIdFrom(database, schema, key[0] as string, reused),
+        catalog.lowestIdFrom(database, schema, idColumn, reused),
         (lowest) => lowest !== null && ids.obstacles.set(reused, lowest),
       )
     const id = reused ?? (await reserve(table, gap))
@@ -87,14 +87,14 @@ export class ReservedIds {
   /** Calls `send`, and checks the write's id before and after it. */
   write({ shape, values }: Write, send: () => void): void {
     const found = [...this.#idsIn(shape.table, values)]
-    for (const [table, ids, id] of found) this.#noteIfMet(ids, id, hasId(table, id, table, values))
+    for (const [table, ids, id] of found) this.#noteIfMet(ids, id, hasId(table, id, values))
     send()
     if (!shape.createsRows) return
     for (const [table, ids, id] of found) {
       // A trigger may replace the id, and an upsert by another key may find a row with another id.
       const isByOtherKey = shape.method === 'upsert' && shape.table !== table
       const isCertain = table.schema.sideEffects === null && !isByOtherKey
-      ids.isOwn.set(id, isCertain || hasId(table, id, isByOtherKey ? shape.table : table, values))
+      ids.isOwn.set(id, isCertain || hasId(table, id, values, isByOtherKey ? shape.table : undefined))
     }
   }
 
@@ -138,11 +138,11 @@ export class ReservedIds {
   }
 }
 
-const reserve = async ({ catalog, database, schema, key }: BoundTable, gap: number, onTaken?: () => void): Promise<bigint> =>
-  (await catalog.nextIds(database, schema, key[0] as string, gap + 1, onTaken)).at(-1) as bigint
+const reserve = async ({ catalog, database, schema, idColumn }: BoundTable, gap: number, onTaken?: () => void): Promise<bigint> =>
+  (await catalog.nextIds(database, schema, idColumn, gap + 1, onTaken)).at(-1) as bigint
 
-/** Reads a row by the key of `declared`, and resolves with true if it has the id. */
-const hasId = (table: BoundTable, id: string, declared: BoundTable, values: Row): Promise<boolean> =>
+/** Reads a row by its id, or by the key of `declared`, and resolves with true if it has the id. */
+const hasId = (table: BoundTable, id: string, values: Row, declared: BoundTable = { ...table, key: [table.idColumn] }): Promise<boolean> =>
   select(declared, [keyOf(declared, values)]).then(
     (rows) => rows.some((row) => idTextOf(table, row) === id),
     () => false,

@@ -82,9 +82,9 @@ export class RowCache {
     return row
   }
 
-  /** True if the row's key is an id that the command with this index has got from `nextId`. */
+  /** True if the row has an id that the command with this index has got from `nextId`. */
   isNewId(table: BoundTable, index: number, row: PredictedRow): boolean {
-    return this.#cacheOf(idSourceOf(table)).commandOf(row[table.key[0] as string]) === index
+    return this.#cacheOf(idSourceOf(table)).commandOf(row[table.idColumn]) === index
   }
 
   /** Returns the cached row with this id, or undefined. */
@@ -254,7 +254,7 @@ export class RowCache {
     const calls = cache.callsToReserve(lookups)
     const [, ids] = await Promise.all([
       this.waves > 1 && awaitPreparedIds(table),
-      table.catalog.nextIds(table.database, table.schema, table.key[0] as string, calls.length),
+      table.catalog.nextIds(table.database, table.schema, table.idColumn, calls.length),
     ])
     return () => {
       cache.addIds(calls, ids.map(idValue), reservedAt)

@@ -308,7 +308,7 @@ export class SpeculativeRun extends TableAccess {
    * keys of stored rows. It may collide with rows that the same handler has inserted.
    */
   #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
-    return !shape.createsRows || Number(values[shape.table.key[0] as string]) < Number(id)
+    return !shape.createsRows || Number(values[shape.table.idColumn]) < Number(id)
   }
 
   /**

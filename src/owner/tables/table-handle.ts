@@ -12,6 +12,7 @@ import { describeType, typeTagOf } from '../../std/options/arguments.ts'
 import type { TableAccess } from './table-access-base-class.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
+import { nextIdProblemOf } from './id-column.ts'
 import { type CallContext, countSelection, findRowsMax, findSelection } from './read-arguments.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
 import { shapeOf, type WriteMethod } from './row-writes.ts'
@@ -185,11 +186,9 @@ class TableHandle extends ReadHandle<BoundTable> {
   nextId(...extra: unknown[]): Promise<unknown> {
     this.#access.countCall(false)
     if (!areLoopArguments(extra.slice(1))) this.refuseExtra('nextId', extra)
-    const [column = '', ...others] = this.keyColumns('nextId')
-    const { columns, sequences } = this.#table.schema
-    if (others.length > 0 || columns.get(column)?.type.store(1) !== 1 || columns.get(column)?.type.arithmetic === undefined)
-      throw this.misuse('nextId', 'needs a key of one integer column.')
-    if (sequences?.has(column) === false) throw this.misuse('nextId', `needs a sequence. Make '${column}' an identity or serial column.`)
+    this.keyColumns('nextId')
+    const problem = nextIdProblemOf(this.#table)
+    if (problem !== null) throw this.misuse('nextId', problem)
     return this.#access.nextId(this.#table)
   }
 

@@ -116,7 +116,39 @@ export function nextIdOn(engine: Engine): void {
     expect(await shop.alone(createsOwn)).toEqual([6])
   })
 
+  it('gives ids for the id column of a composite key', async () => {
+    const columns = engine === 'sqlite' ? 'shop text, id integer' : 'shop integer, id serial'
+    const schema = `create table line (${columns}, n integer, primary key (shop, id))`
+    const { handle, runExternal } = await openDatabase(engine, schema)
+    const shop = await startSteps({ line: table(handle, 'line').key('shop', 'id') })
+    const create: Step = async ({ line }) => {
+      const key = { shop: '70', id: await line.nextId() }
+      line.upsert({ ...key, n: 1 })
+      line.add(key, { n: 1 })
+      return accept([key.id, (await line.get(key)).n])
+    }
+    const results = [...(await shop.batch(create, rejects, create)), ...(await shop.alone(create))]
+    expect(results).toEqual([[1, 2], 'id-2', [3, 2], [4, 2]])
+    expect(await runExternal('select n from line')).toHaveLength(3)
+  })
+
   if (engine === 'postgres') return
+
+  it('changes no row of a composite key that has got the reserved id from the engine', async () => {
+    const id = engine === 'sqlite' ? 'primary key' : 'auto_increment unique'
+    const { handle, runExternal } = await openDatabase(
+      engine,
+      `create table line (shop integer not null, id integer ${id}, n integer, unique (shop, id))`,
+    )
+    const shop = await startSteps({ line: table(handle, 'line').key('shop', 'id') })
+    const outcomes = await shop.alone(async ({ line }, { databases: { database } }) => {
+      const id = await line.nextId()
+      await database.sql`insert into line (shop, n) values (70, 100)`
+      line.update({ shop: 70, id }, { n: 7 })
+      line.insert({ shop: 70, id, n: 1 })
+    })
+    expect([outcomes, await runExternal('select n from line order by n desc')]).toEqual([[null], [{ n: 100 }, { n: 1 }]])
+  })
 
   it("keeps an id that the handler's own SQL inserts on purpose, but not one that the engine generates", async () => {
     const { handle } = await openDatabase(engine, autoIncrementSchema(engine))
