@@ -119,6 +119,8 @@ export interface TableSchema {
   readonly descendants?: readonly string[]
   /** True if a write to any table may change which rows of this table are visible, as with a policy that has a subquery. */
   readonly readsOtherRows?: boolean
+  /** True for a view, and for a foreign or virtual table. Any write may change its rows, and it cannot get an index. */
+  readonly isView?: boolean
   readonly hasRowSecurity?: boolean
   /** True if a policy or a lack of privileges may hide rows from the account, unless it chooses a tenant or a role. */
   readonly hidesRows?: boolean

@@ -79,6 +79,11 @@ export function explainFallback({ reason, table, detail }: Fallback): Advice {
         explanation: 'It declares `databases` as well as `tables`, so it runs for one command at a time.',
         remedy: `Use only \`tables\` in this command (${guide}). If it needs SQL, use load, decide and save.`,
       }
+    case 'view':
+      return {
+        explanation: `It runs for one command at a time, because any write may change the view '${table}'.`,
+        remedy: 'Declare the tables behind the view instead.',
+      }
     case 'own-write':
       return {
         explanation: `It runs for one command at a time, because it reads ${detail === null ? 'rows' : `the column '${detail}'`} after its own write to '${table}', and only the database knows the result.`,

@@ -9,6 +9,7 @@ import type { Command } from '../command.ts'
 export interface Fallback {
   readonly reason:
     | 'databases' // The command also declares `databases`, so it runs alone.
+    | 'view' // The command declares a view with a key, so it runs alone.
     | 'own-write' // The command reads a value that depends on its own write and that only the database can compute, so it runs alone.
     | 'side-effects' // A write may change any row, for example through a trigger, so all rows are read again.
     | 'cascade' // A foreign key cascades a write to other rows, so all rows are read again.

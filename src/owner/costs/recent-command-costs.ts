@@ -11,7 +11,7 @@ const periodsMax = 6
 const periodMs = 10_000
 
 /** These fallback reasons are logged because they come from a table's schema or declaration, and are not visible in the handler's code. */
-const loggedReasons: ReadonlySet<Fallback['reason']> = new Set(['side-effects', 'cascade', 'two-keys'])
+const loggedReasons: ReadonlySet<Fallback['reason']> = new Set(['side-effects', 'cascade', 'two-keys', 'view'])
 
 export class CostHistory {
   readonly #app: string

@@ -48,10 +48,7 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   let layout: BoundTables | undefined
   try {
     layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
-    if (layout.unbatchedFallback !== null && !isAlone(first)) {
-      for (const { entry } of commands) attempt.runsAlone.set(entry.command, layout.unbatchedFallback)
-      return requeue(attempt, [commands])
-    }
+    if (!isAlone(first) && markUnbatched(attempt, commands, layout)) return requeue(attempt, [commands])
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
@@ -72,6 +69,16 @@ const handlerOf = (command: Command): ((context: object) => Promise<Decision> | 
 /** Schedules these segments (groups of the batch's commands) to run next, in the given order. */
 function requeue({ remainingSegments }: AttemptState, segments: readonly (readonly Command[])[]): void {
   for (const segment of segments.toReversed()) remainingSegments.push(segment)
+}
+
+/** Makes the commands run alone that cannot be batched. Returns true if there are any. */
+function markUnbatched({ runsAlone }: AttemptState, commands: readonly Command[], layout: BoundTables): boolean {
+  const count = runsAlone.size
+  for (const command of commands) {
+    const fallback = layout.unbatchedFallbackOf(definitionOf(command))
+    if (fallback !== null) runsAlone.set(command.entry.command, fallback)
+  }
+  return runsAlone.size > count
 }
 
 function beginTimes({ remainingSegments, violations }: AttemptState, commands: readonly Command[], layout: BoundTables): void {
@@ -100,7 +107,10 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
       heartbeats.alive(timeoutMs)
       return check({ batch, timeoutMs, acceptedAt, isFirst: results.outcomes.size === 0 })
     },
-    afterRefusal: hasSql || layout.unbatchedFallback !== null ? undefined : (command) => endsWithoutWrites(attempt, command, layout),
+    afterRefusal:
+      hasSql || layout.unbatchedFallbackOf(definitionOf(first)) !== null
+        ? undefined
+        : (command) => endsWithoutWrites(attempt, command, layout),
     onAccepted() {
       for (const times of layout.insertTimes) times.recordAccepted()
     },

@@ -34,9 +34,9 @@ export class BoundTables {
   readonly hasGuardedTimes: boolean
   /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
-  /** Set if one of the tables keeps the commands from being batched at all. */
-  readonly unbatchedFallback: Fallback | null
   readonly awaitPrepared: (() => Promise<unknown>) | null
+  /** Set if one of the tables keeps the commands from being batched at all. */
+  readonly #unbatchedFallback: Fallback | null
   readonly #tables: readonly BoundTable[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
@@ -47,7 +47,7 @@ export class BoundTables {
     this.triggerMayTakeId =
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema }) => (schema.sideEffects ?? schema.cascades) !== null)
-    this.unbatchedFallback = unbatchedFallbackOf(tables)
+    this.#unbatchedFallback = unbatchedFallbackOf(tables)
     this.awaitPrepared = preparedWaitOf(tables)
     this.#tables = tables
     this.#bindings = bindings
@@ -85,6 +85,15 @@ export class BoundTables {
       markIfSpanning(own.map(({ table }) => table))
     }
     return new BoundTables([...new Set(bound.values())], bindings)
+  }
+
+  /** Returns the reason if the command cannot be batched. The row cache does not know which writes change a view. */
+  unbatchedFallbackOf(command: AnyCommand): Fallback | null {
+    const bindings = this.#bindings.get(command) ?? []
+    const view = HeadraceError.is(bindings)
+      ? undefined
+      : bindings.find(({ declared, table }) => declared.keyColumns.length > 0 && table.schema.isView === true)
+    return this.#unbatchedFallback ?? (view === undefined ? null : { reason: 'view', table: view.declared.name, detail: null })
   }
 
   /** Throws 'table-invalid' if the command has a misdeclared table. */
@@ -142,8 +151,9 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
       const anyKey = ofTable.find(({ declared }) => declared.keyColumns.length > 0)?.declared.keyColumns ?? []
       const isWritten = ofTable.some(({ declared }) => declared.options.readOnly !== true)
       // A locking read sees only the rows that the policies let the account update. So it cannot serve a `readOnly` declaration.
+      // Most views cannot be locked at all.
       const locks = ({ declared, schema }: DescribedTable): boolean =>
-        schema.hasRowSecurity === true ? declared.options.readOnly !== true : isWritten
+        schema.hasRowSecurity === true || schema.isView === true ? declared.options.readOnly !== true : isWritten
       const keyOf = ({ declared: { keyColumns } }: DescribedTable): readonly string[] => (keyColumns.length > 0 ? keyColumns : anyKey)
       const byKey = groupBy(ofTable, (each) => `${locks(each)} ${keyOf(each)}`)
       for (const same of byKey.values()) {

@@ -19,6 +19,7 @@ export function idColumnOf(schema: TableSchema, key: readonly string[]): string 
 
 /** Returns the end of the error message if `nextId` does not work for the table, and otherwise null. */
 export function nextIdProblemOf({ schema, key, idColumn }: BoundTable): string | null {
+  if (schema.isView === true) return 'does not work for a view. Declare the table behind the view, and call it there.'
   if (idColumn === '')
     return key.some((name) => isInteger(schema, name))
       ? `cannot choose among the key columns (${key.join(', ')}). Let the database generate exactly one of them, or take the id from another table.`

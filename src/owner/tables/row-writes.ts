@@ -261,7 +261,7 @@ export const leavesRowUnlocked = ({ table, method, set, added }: WriteShape): bo
 
 export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
   readonly database: ReadDatabase
-  readonly schema: { readonly name: string }
+  readonly schema: { readonly name: string; readonly isView?: boolean }
 }
 
 /** Reads the rows that match any condition in `wheres`. All conditions must name the same columns. */

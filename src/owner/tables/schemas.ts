@@ -68,14 +68,21 @@ function validateDeclaration({ database, name, keyColumns, options }: DeclaredTa
   if (missing !== undefined) throw invalid(noSuchColumn(schema, missing))
   const isKey = (columns: readonly string[]): boolean =>
     columns.length === keyColumns.length && columns.every((each) => keyColumns.includes(each))
+  if (keyColumns.length > 0 && schema.isView === true && !schema.uniqueKeys.some(isKey)) {
+    if (options.readOnly === true) return schema
+    throw invalid(
+      'is a view, a foreign table or a virtual table, so no index makes its key unique. Add the option readOnly: true to read it, or leave out .key() to insert into it.',
+    )
+  }
   if (keyColumns.length > 0 && !schema.uniqueKeys.some(isKey)) {
     const others = schema.uniqueKeys.map((columns) => `(${columns.join(', ')})`).join(' or ')
     throw invalid(
-      `has no primary key or unique index on exactly (${keyColumns.join(', ')}). Add such an index${others === '' ? '' : `, or use ${others} as the key`}.`,
+      `has no primary key or unique index on exactly (${keyColumns.join(', ')}). ${others === '' ? 'Add' : `Use ${others} as the key, or add`} such an index. A partial or deferrable index does not count.`,
     )
   }
   const changing = keyColumns.find((column) => schema.columns.get(column)?.isComputed === true || options.triggersSet?.includes(column))
-  if (changing !== undefined) throw invalid(`cannot have '${changing}' in its key, because the database changes that column.`)
+  if (changing !== undefined)
+    throw invalid(`cannot have '${changing}' in its key, because the database changes that column. Use other unique columns.`)
   return schema
 }
 

@@ -10,11 +10,13 @@ import { accept, table } from '../../index.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { TcpProxy } from '../../testing/tcp-proxy.ts'
 import { count, type Item, items, startItems, tablesOn } from './test-support/conformance.ts'
+import { viewsOn } from './test-support/view-conformance.ts'
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
   describe.skipIf(missing !== null)(`tables${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
     tablesOn(engine)
+    viewsOn(engine)
 
     it('loses no update of another program that constantly writes the same row', async () => {
       const shop = await startItems(engine)

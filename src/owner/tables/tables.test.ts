@@ -8,8 +8,12 @@ import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods
 import { accept, command, defineApp, table } from '../../index.ts'
 import { BatchHeartbeat } from '../batch/heartbeat.ts'
 import { count, type Item, items, startItems, tablesOn } from './test-support/conformance.ts'
+import { viewsOn } from './test-support/view-conformance.ts'
 
-describe('on SQLite', () => tablesOn('sqlite'))
+describe('on SQLite', () => {
+  tablesOn('sqlite')
+  viewsOn('sqlite')
+})
 
 /** Returns a function that lists the statements that were run on the app's tables since that function was last called. */
 function statements(): () => string[] {

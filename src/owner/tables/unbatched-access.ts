@@ -15,6 +15,7 @@ import type { Batch } from '../../home/contract.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
 import { deferred } from '../../std/async/deferred.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { ambiguousNameError, type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
 import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
@@ -22,7 +23,13 @@ import { ReservedIds } from './reserved-ids.ts'
 import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write } from './row-writes.ts'
 
 async function getRow(table: ReadTable, key: Row, followsLock = false): Promise<Row | null> {
-  const [row] = await select(table, [key], undefined, followsLock)
+  const { name, isView = false } = table.schema
+  const [row, second] = await select(table, [key], isView ? 2 : undefined, followsLock)
+  if (isView && second !== undefined)
+    throw new HeadraceError(
+      'table-invalid',
+      `get() on '${name}' has found several rows with the same key (${table.key.join(', ')}). Declare a key that is unique, or use find().`,
+    )
   return row === undefined ? null : Object.freeze(row)
 }
 
@@ -46,7 +53,9 @@ const queryReader: TableReader<ReadTable> = {
 /** Creates the read-only table handles for a query. */
 export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDatabase): Record<string, unknown> {
   const handles = Object.entries(tables).map(([name, declared]) => {
-    const table: ReadTable = { database: databaseOf(declared.database.name), schema: declared, key: declared.keyColumns, isWritable: false }
+    // A query does not read the catalog, so any `readOnly` table may be a view.
+    const schema = { name: declared.name, isView: declared.options.readOnly === true }
+    const table: ReadTable = { database: databaseOf(declared.database.name), schema, key: declared.keyColumns, isWritable: false }
     return [name, new ReadHandle(declared, null, table, queryReader)]
   })
   return Object.fromEntries(handles)
@@ -95,7 +104,7 @@ async function sendAndCount(write: Write | BlindWrite): Promise<void> {
 }
 
 function mayAffect({ shape, id }: Write, { kind, table, where }: ReadCall): boolean {
-  if (shape.sideEffectFallback !== null) return shape.table.database === table.database
+  if (shape.sideEffectFallback !== null || table.schema.isView === true) return shape.table.database === table.database
   if (shape.table !== table || kind === 'id') return false
   return kind !== 'get' || id === null || (idOf(table, table.key, where) ?? id) === id
 }

@@ -132,6 +132,7 @@ export const tableCatalog: TableCatalog = {
         ['yes', 'unknown'].includes(textOf(table['has_triggers'])),
         (column) => columnMetadata.some((each) => each.name === column && /\bsysdate\(/i.test(each.defaultSql ?? '')),
       ),
+      isView: textOf(table['kind']) === 'VIEW',
       needsFallback: textOf(table['kind']) === 'VIEW',
       needsOrder: textOf(table['has_triggers']) !== 'no',
       marksChanges: columns.some((column) => /on update/i.test(textOf(column['extra']))),

@@ -181,6 +181,7 @@ const describeQuery = (
       where condeferred and (conrelid = any(oids) or confrelid = any(oids) and contype = 'f')) end,
   'changesSettings', ${writeChangesSettings},
   'readHasEffects', case when row_security_active(t.oid) then ${readHasEffectsSql} end,
+  'isView', relkind in ('v', 'f'),
   'rewritesWrites', relhasrules and relkind <> 'v',
   'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip}
     or ${writesPerStatement} or ${expressionUsesRows} or case when ${triggerNeedsOrder} then ${readsLastIdSql()} else false end,
@@ -207,6 +208,7 @@ interface TableDescription {
   readonly isUtf8: boolean
   readonly changesSettings?: boolean
   readonly readHasEffects?: boolean | null
+  readonly isView: boolean
   readonly rewritesWrites: boolean
   readonly needsFallback: boolean
   readonly needsOrder: boolean
@@ -267,6 +269,7 @@ export const tableCatalog: TableCatalog = {
       changesSettings: table.changesSettings === true,
       readHasEffects: table.readHasEffects === true,
       readsLastId: readsLastId(columns, checks),
+      isView: table.isView,
       rewritesWrites: table.rewritesWrites,
       needsFallback: table.needsFallback,
       needsOrder: table.needsOrder,

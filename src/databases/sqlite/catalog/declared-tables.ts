@@ -97,6 +97,7 @@ export const tableCatalog: TableCatalog = {
       sequences: null,
       readsLastId: readsLastId(columnMetadata, checks),
       rewritesWrites,
+      isView: !isPlainTable(create),
       needsFallback: rewritesWrites || !isPlainTable(create),
       needsOrder: sqlOf('trigger').length > 0,
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
