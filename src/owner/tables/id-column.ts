@@ -1,6 +1,8 @@
-/** Finds the *id column* of a declared table: the key column for which `nextId` reserves values. */
+/** Finds the *id column* of a declared table: the key column for which `nextId` reserves values. Advises on other keys. */
 import type { TableSchema } from '../../databases/table-contract.ts'
 import type { BoundTable } from './bound-table.ts'
+
+const anyUuid = '00000000-0000-0000-0000-000000000000'
 
 function isInteger({ columns }: TableSchema, name: string): boolean {
   const type = columns.get(name)?.type
@@ -29,4 +31,16 @@ export function nextIdProblemOf({ schema, key, idColumn }: BoundTable): string |
   if (schema.autoIncrement === idColumn && !schema.uniqueKeys.some((columns) => columns.length === 1 && columns[0] === idColumn))
     return `needs a unique index on '${idColumn}' alone, because AUTO_INCREMENT could give the id to a second row. Add the index, or remove AUTO_INCREMENT.`
   return null
+}
+
+/** Tells a handler where to get the key column that its insert or upsert lacks. */
+export function adviceForMissingKey(table: BoundTable, column: string, call: string): string {
+  const { schema, key, idColumn } = table
+  const isOwn = !schema.foreignKeys.some(({ columns }) => columns.includes(column))
+  // In a key of several columns, an integer that is not generated usually refers to another table too.
+  const isId = column === idColumn && (isGenerated(schema, column) || key.length === 1)
+  if (isOwn && isId && nextIdProblemOf(table) === null) return 'nextId() returns an unused id.'
+  const isUuid = isOwn && key.length === 1 && schema.columns.get(column)?.type.store(anyUuid) === anyUuid
+  const own = `Set it in the handler${isUuid ? ', for example to crypto.randomUUID()' : ''}.`
+  return call === 'insert' ? `${own} To use a default of the database, declare the table without a key.` : own
 }

@@ -77,7 +77,7 @@ function validateDeclaration({ database, name, keyColumns, options }: DeclaredTa
   if (keyColumns.length > 0 && !schema.uniqueKeys.some(isKey)) {
     const others = schema.uniqueKeys.map((columns) => `(${columns.join(', ')})`).join(' or ')
     throw invalid(
-      `has no primary key or unique index on exactly (${keyColumns.join(', ')}). ${others === '' ? 'Add' : `Use ${others} as the key, or add`} such an index. A partial or deferrable index does not count.`,
+      `has no primary key or unique index on exactly (${keyColumns.join(', ')}). ${others === '' ? 'Add' : `Either use ${others} as the key, or add`} such an index. A partial or deferrable index does not count.`,
     )
   }
   const changing = keyColumns.find((column) => schema.columns.get(column)?.isComputed === true || options.triggersSet?.includes(column))

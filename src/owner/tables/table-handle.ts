@@ -12,7 +12,7 @@ import { describeType, typeTagOf } from '../../std/options/arguments.ts'
 import type { TableAccess } from './table-access-base-class.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
-import { nextIdProblemOf } from './id-column.ts'
+import { adviceForMissingKey, nextIdProblemOf } from './id-column.ts'
 import { type CallContext, countSelection, findRowsMax, findSelection } from './read-arguments.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
 import { shapeOf, type WriteMethod } from './row-writes.ts'
@@ -138,7 +138,7 @@ export class ReadHandle<T> {
     if (type === 'number' && !Number.isNaN(value)) return value as number
     if (isDate(value) && !Number.isNaN(value.getTime())) return copyDate(value)
     if (value instanceof Uint8Array) return new Uint8Array(value)
-    throw this.misuse(call, `got ${invalidValue(value)} for '${name}'. ${remedyFor(value)}`)
+    throw this.misuse(call, `got ${invalidValue(value)} for '${name}'. ${remedyFor(call, value, this.#declared.keyColumns.includes(name))}`)
   }
 }
 
@@ -150,10 +150,14 @@ function invalidValue(value: unknown): string {
   return isDate(value) ? 'an invalid date' : value instanceof Promise ? 'a promise' : `a value of type ${typeof value}`
 }
 
-function remedyFor(value: unknown): string {
+function remedyFor(call: string, value: unknown, isKey: boolean): string {
   if (value instanceof Promise) return 'Await it first.'
-  if (typeof value === 'object' && !isDate(value)) return 'Use JSON.stringify() for a JSON column.'
-  return 'Check that every read is awaited. Use null for no value, or omit the column.'
+  if (typeof value === 'function') return 'Pass a value, not a function that computes it.'
+  if (typeof value === 'number' || isDate(value)) return 'Check how the value is computed, and that every read is awaited.'
+  if (isKey) return 'A key column takes one plain value, such as a string or a number.'
+  if (call === 'add') return 'Pass a number or a decimal string, or omit the column.'
+  if (value === undefined) return 'Check that every read is awaited. Use null for no value, or omit the column.'
+  return `Use JSON.stringify() for a JSON column${call === 'update' ? ', and add() to increment a number' : ''}.`
 }
 
 class TableHandle extends ReadHandle<BoundTable> {
@@ -238,7 +242,7 @@ class TableHandle extends ReadHandle<BoundTable> {
     if (names.length === 0) throw this.misuse(call, 'needs at least one column.')
     for (const name of this.#declared.keyColumns)
       if ((values[name] ?? null) === null)
-        throw this.misuse(call, `needs a value for the key column '${name}'. nextId() returns an unused id.`)
+        throw this.misuse(call, `needs a value for the key column '${name}'. ${adviceForMissingKey(this.#table, name, call)}`)
     return names
   }
 

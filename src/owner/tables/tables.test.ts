@@ -262,6 +262,34 @@ describe('a run of a handler', () => {
     expect(warn).toHaveBeenCalledWith(expect.stringMatching(/^Reading 'twice' of the table 'item'/), { code: 'HEADRACE_LATE_WRITE' })
   })
 
+  it('gets advice that fits its fault', async () => {
+    const { handle } = await openDatabase(
+      'sqlite',
+      `${items}; create table token (id text primary key, n integer); create table note (item integer primary key references item, n integer);
+        create table pair (a integer, b integer, primary key (a, b))`,
+    )
+    const shop = await startSteps({
+      item: table(handle, 'item').key('id'),
+      token: table(handle, 'token').key('id'),
+      note: table(handle, 'note').key('item'),
+      pair: table(handle, 'pair').key('a', 'b'),
+    })
+    const faults: [Step, RegExp][] = [
+      [({ item }) => item.insert({ n: 1 }), /'id'\. nextId\(\) returns/],
+      [({ token }) => token.insert({ n: 1 }), /'id'\. Set it in the handler, for example to crypto.randomUUID.* without a key\.$/],
+      [({ note }) => note.upsert({ n: 1 }), /'item'\. Set it in the handler\.$/],
+      [({ token }) => token.nextId(), /needs an integer column.*randomUUID/],
+      [({ pair }) => pair.nextId(), /cannot choose among the key columns \(a, b\)/],
+      [({ item }) => item.get({ id: 1 }), /one plain value/],
+      [({ item }) => item.insert({ id: undefined }), /one plain value/],
+      [({ item }) => item.add(1, { n: undefined }), /Pass a number/],
+      [({ item }) => item.update(1, { n: { increment: 1 } }), /add\(\) to increment/],
+      [({ item }) => item.update(1, { n: (n: number) => n + 1 }), /not a function/],
+      [({ item }) => item.update(1, { n: Number.NaN }), /how the value is computed/],
+    ]
+    expect(await shop.batch(...faults.map(([step]) => step))).toEqual(faults.map(([, advice]) => expect.stringMatching(advice)))
+  })
+
   it('cannot write to a read-only table, or read a table that has no key', async () => {
     const { handle } = await openDatabase('sqlite', items)
     const shop = await startSteps({ item: table<Item>(handle, 'item', { readOnly: true }).key('id'), log: table<Item>(handle, 'item') })
