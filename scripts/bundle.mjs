@@ -16,7 +16,7 @@ import { build } from 'rolldown'
 const copiedFiles = [
   'connections/sqlite/require-library.cjs',
   'home/sqlite/backup/page-check.cjs',
-  'orm/require-drizzle-codecs.cjs',
+  'orm/require-unbundled.cjs',
   'process/here.cjs',
 ]
 const processes = ['process/owner-main', 'process/reader-main', 'process/performer-main']

@@ -15,9 +15,10 @@ import * as sqlite from 'drizzle-orm/sqlite-core'
 import * as sqliteProxy from 'drizzle-orm/sqlite-proxy/session'
 import type { AnyRelations } from 'drizzle-orm-1'
 import type { OrmEngine } from '../databases/orm-contract.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { type CreateClient, mysql2ClientOf } from './drizzle-client.ts'
 import { queryPostgres } from './postgres-driver.ts'
-import { requireDrizzleCodecs } from './require-drizzle-codecs.cjs'
+import { requireUnbundled } from './require-unbundled.cjs'
 import { toObjects } from './row-objects.ts'
 import { querySqlite } from './sqlite-driver.ts'
 
@@ -45,10 +46,30 @@ export function drizzle1Clients(engine: OrmEngine, given: Drizzle1Options): Crea
   return (session, isTransaction) => {
     create ??= { postgres: postgresClients, mysql: mysqlClients, sqlite: sqliteClients }[engine]({
       relations: relations as AnyRelations,
-      dialectOptions: { codecs: (codecs ?? requireDrizzleCodecs(engine)) as never, useJitMappers: jit },
+      dialectOptions: { codecs: (codecs ?? driverCodecs(engine)) as never, useJitMappers: jit },
       options: { logger, paramsInErrors },
     })
     return create(session, isTransaction)
+  }
+}
+
+/** Drizzle 0.x lacks these modules, so they cannot be imported. */
+const codecsExports = {
+  postgres: ['nodePgCodecs', 'drizzle-orm/node-postgres/codecs'],
+  mysql: ['mysql2Codecs', 'drizzle-orm/mysql2/codecs'],
+  sqlite: ['betterSQLite3Codecs', 'drizzle-orm/better-sqlite3/codecs'],
+} as const
+
+function driverCodecs(engine: OrmEngine): unknown {
+  const [name, from] = codecsExports[engine]
+  try {
+    return requireUnbundled(from)[name]
+  } catch (cause) {
+    throw new HeadraceError(
+      'option-invalid',
+      `Could not load '${from}', as happens in a bundle. Import ${name} from that module, and pass it to drizzleFor as the option 'codecs'.`,
+      { cause },
+    )
   }
 }
 

@@ -45,7 +45,11 @@ describe.each([
   ['cjs', 'bundle.cjs'],
 ] as const)('a bundle in the format %s', (format, name) => {
   /** Bundles a program into a new folder, in which only the external packages are installed. */
-  async function bundle(program: string, external: readonly 'headrace'[] = []): Promise<{ folder: string; file: string }> {
+  async function bundle(
+    program: string,
+    external: readonly 'headrace'[] = [],
+    drizzle = 'drizzle-orm',
+  ): Promise<{ folder: string; file: string }> {
     const [project, folder] = [temporaryFolder(), temporaryFolder()]
     for (const each of [project, folder]) mkdirSync(join(each, 'node_modules'))
     for (const each of ['fastify', 'zod']) symlinkSync(join(root, 'node_modules', each), join(project, 'node_modules', each))
@@ -57,14 +61,15 @@ describe.each([
       platform: 'node',
       logLevel: 'silent',
       tsconfig: false,
+      resolve: { alias: { 'drizzle-orm': drizzle }, modules: ['node_modules', join(root, 'node_modules')] },
       external: (id) => external.some((each) => id.split('/')[0] === each),
       output: { file, format, codeSplitting: false, exports: 'named' },
     })
     return { folder, file }
   }
 
-  async function outputOf(program: string, external: readonly 'headrace'[] = []): Promise<string> {
-    const { folder, file } = await bundle(program, external)
+  async function outputOf(program: string, external: readonly 'headrace'[] = [], drizzle?: string): Promise<string> {
+    const { folder, file } = await bundle(program, external, drizzle)
     const { stdout, stderr } = spawnSync(process.execPath, [file], { cwd: folder, encoding: 'utf8', timeout: 60_000 })
     return stdout + stderr
   }
@@ -80,6 +85,20 @@ describe.each([
     const program = `${appOn('sqlite', {})}\nconst defined = app\n${serveOnce('defined')}`
     expect(await outputOf(program)).toMatch(/^SQLite cannot be loaded: .* keep the package 'headrace' external/)
     expect(await outputOf(program, ['headrace'])).toBe('committed\n')
+  })
+
+  test('contains Drizzle 0.45, and says that Drizzle 1.0 needs its codecs', async () => {
+    const select = (codecs = '') => `
+      import { integer, pgTable } from 'drizzle-orm/pg-core'
+      import { drizzleFor } from 'headrace/drizzle'
+      import { postgres } from 'headrace/postgres'
+      ${codecs && `import { ${codecs} as codecs } from 'drizzle-orm/node-postgres/codecs'`}
+      const item = pgTable('item', { id: integer() })
+      const orm = drizzleFor(postgres('shop', { url: 'postgres://unused/shop' }), { schema: { item }, ${codecs && 'codecs'} })
+      console.log(orm({ run() {} }).select().from(item).toSQL().sql)`
+    expect(await outputOf(select())).toBe('select "id" from "item"\n')
+    expect(await outputOf(select(), [], 'drizzle-orm-1')).toContain("Could not load 'drizzle-orm/node-postgres/codecs'")
+    expect(await outputOf(select('nodePgCodecs'), [], 'drizzle-orm-1')).toBe('select "id" from "item"\n')
   })
 
   test("says that the plugin needs headrace to be external to load an app's file", async () => {

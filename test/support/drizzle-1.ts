@@ -11,7 +11,7 @@ import { readFileSync } from 'node:fs'
 import type { Plugin } from 'vitest/config'
 
 const suffix = '?drizzle-1'
-const importsDrizzle = /(?:from |require\()'[^']*drizzle/
+const importsDrizzle = /from '[^']*drizzle/
 
 export const drizzle1: Plugin = {
   name: 'drizzle-1',
@@ -19,9 +19,9 @@ export const drizzle1: Plugin = {
   async resolveId(source, importer) {
     if (!importer?.endsWith(suffix)) return null
     const resolved = await this.resolve(source.replace(/^drizzle-orm(?=\/|$)/, 'drizzle-orm-1'), importer)
-    const isAffected = resolved !== null && /\.(?:ts|cjs)$/.test(resolved.id) && importsDrizzle.test(readFileSync(resolved.id, 'utf8'))
-    return isAffected ? resolved.id + suffix : resolved
+    const isAffected = resolved?.id.endsWith('.ts') && importsDrizzle.test(readFileSync(resolved.id, 'utf8'))
+    return resolved && isAffected ? resolved.id + suffix : resolved
   },
-  // Vite does not resolve the argument of `require`.
-  transform: (code, id) => (id.endsWith(`.cjs${suffix}`) ? code.replaceAll("require('drizzle-orm/", "require('drizzle-orm-1/") : null),
+  // The codecs are loaded with `require`, which Vite does not resolve.
+  transform: (code, id) => (id.endsWith(suffix) ? code.replace(/'drizzle-orm(?=\/[\w-]+\/codecs')/g, "'drizzle-orm-1") : null),
 }

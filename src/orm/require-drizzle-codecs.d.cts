@@ -1,1 +1,0 @@
-export function requireDrizzleCodecs(engine: 'postgres' | 'mysql' | 'sqlite'): object

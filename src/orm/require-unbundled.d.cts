@@ -1,0 +1,1 @@
+export function requireUnbundled(name: string): Record<string, unknown>
