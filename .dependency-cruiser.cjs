@@ -14,7 +14,6 @@ const mayImport = {
   connections: [],
 
   databases: ['connections'],
-  orm: ['databases'],
   lock: ['connections'],
   cache: ['connections', 'models'],
   'command-log': ['connections'],
@@ -23,6 +22,7 @@ const mayImport = {
   engines: ['queue', 'command-log'],
 
   app: ['databases', 'cache', 'command-log', 'queue'],
+  orm: ['databases', 'app'],
   home: ['connections', 'models', 'databases', 'queue', 'transaction'],
   link: ['app'],
   watch: ['app', 'link'],

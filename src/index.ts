@@ -41,6 +41,7 @@ export type { AnyQuery, Query, QueryDefinition, TableQueryDefinition } from './a
 export { query } from './app/query.ts'
 export type { Rate, Rates } from './app/rate-limits.ts'
 export type { Schedule } from './app/schedule.ts'
+export type { ColumnOptions } from './app/column-mapping.ts'
 export type {
   Comparison,
   FindOptions,

@@ -1,8 +1,9 @@
 /** Defines `table()`. Commands and queries declare the tables that they use, so that Headrace can batch their reads and writes. */
-import type { DatabaseHandle, Row, RowOf } from '../databases/contract.ts'
+import type { DatabaseHandle, Row, RowOf, SqlValue } from '../databases/contract.ts'
 import { checkOptions } from '../std/options/arguments.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isQuotableName } from '../std/text/sql-names.ts'
+import { type ColumnMapping, type ColumnOptions, mappingOf } from './column-mapping.ts'
 
 export interface TableOptions<R = Record<string, unknown>> {
   /** If true, commands only read the table, and do not lock its rows. Default: false. */
@@ -13,24 +14,53 @@ export interface TableOptions<R = Record<string, unknown>> {
    * each write to a table with triggers.
    */
   readonly triggersSet?: readonly (keyof R & string)[] | undefined
+  /** With 'snake_case', the property `leaderId` stands for the column `leader_id`. By default, a property has its column's name. */
+  readonly casing?: 'snake_case' | undefined
+  /** The names, conversions and defaults of single properties, as in `{ tags: { json: true } }`. */
+  readonly columns?: { readonly [Property in keyof R]?: ColumnOptions<R[Property]> | undefined } | undefined
+  /** If true, rows have only the properties that `columns` lists. Default: false. */
+  readonly hideOtherColumns?: boolean | undefined
 }
 
-/** A declared table. `Key` names the key columns, and `New` is the type of a row to insert. */
-export interface Table<R = unknown, Key extends keyof R = never, New = Partial<R>> {
+/** Requires an entry in `columns` for each property whose type a database cannot store. */
+interface Conversions<R> {
+  readonly columns: {
+    readonly [Property in keyof R as unknown extends R[Property]
+      ? Property
+      : R[Property] extends SqlValue | undefined
+        ? never
+        : Property]-?: unknown
+  }
+}
+
+/**
+ * A declared table. `Key` names the key columns, and `New` is the type of a row to insert. `Defaulted` names the key
+ * columns that a new row may omit.
+ */
+export interface Table<R = unknown, Key extends keyof R = never, New = Partial<R>, Defaulted = never> {
   readonly kind: 'table'
   readonly database: DatabaseHandle
   readonly name: string
   /** The key columns. Empty if the table has no key, in which case the table supports only `insert`. */
   readonly keyColumns: readonly string[]
-  readonly options: TableOptions
+  /** Like `keyColumns`, `triggersSet` has the database's names here. */
+  readonly options: Pick<TableOptions, 'readOnly' | 'triggersSet'>
+  readonly mapping?: ColumnMapping | undefined
   /** Exists only for type inference. The property is never set at run time. */
-  readonly types?: { readonly row: R; readonly key: Key; readonly new: New }
+  readonly types?: { readonly row: R; readonly key: Key; readonly new: New; readonly defaulted?: Defaulted }
 }
 
-export interface KeylessTable<R, New = Partial<R>> extends Table<R, never, New> {
+export interface KeylessTable<R, New = Partial<R>, Defaulted = never> extends Table<R, never, New, Defaulted> {
   /** Names the columns that identify a row. They must be the primary key or a unique index. */
-  key<Key extends keyof R & string>(...columns: [Key, ...Key[]]): Table<R, Key, New>
+  key<Key extends keyof R & string>(...columns: [Key, ...Key[]]): Table<R, Key, New, Defaulted>
 }
+
+/** Marks a table that has a key whose columns the types do not know. The key is then checked only at run time. */
+export interface UntypedKey {
+  readonly hasUntypedKey: true
+}
+
+type AnyKey<R> = Partial<R> | Extract<R[keyof R], NonNullable<SqlValue>>
 
 /** Maps the names that a handler uses to the declared tables. */
 export type Tables = Readonly<Record<string, Omit<Table, 'types'>>>
@@ -69,12 +99,12 @@ export interface FindOptions<R, Key extends keyof R = never> {
 }
 
 /** The read methods of a table, which are available to queries and commands. */
-export interface TableReader<R, Key extends keyof R> {
+export interface TableReader<R, Key extends keyof R, KeyValue = TableKey<R, Key>> {
   /**
    * Reads the row with this key, or returns null if there is no such row. In a command, the row stays locked until the
    * commit, unless the table is declared as `readOnly`.
    */
-  get(key: TableKey<R, Key>): Promise<Readonly<R> | null>
+  get(key: KeyValue): Promise<Readonly<R> | null>
   /**
    * Reads the rows that meet the conditions, by default in the order of their keys. In a command, it locks them like `get`.
    * Without a limit, it fails if more than 10,000 rows match.
@@ -102,54 +132,67 @@ export interface TableAppender<New> {
  * The methods that a command can call on a table that has key columns. Writes return nothing, and take effect only if
  * the command's handler returns `accept()`.
  */
-export interface TableWriter<R, Key extends keyof R, New = Partial<R>> extends TableReader<R, Key>, TableAppender<New & Pick<R, Key>> {
+export interface TableWriter<R, Key extends keyof R, New = Partial<R>, Defaulted = never, KeyValue = TableKey<R, Key>>
+  extends TableReader<R, Key, KeyValue>,
+    TableAppender<New & Pick<R, Exclude<Key, Defaulted>>> {
   /** Reserves an unused id for a new row. The table's key must be a single integer column. The reserved ids may have gaps. */
   nextId(): Promise<R[Key]>
   /** Sets columns of the row with this key. Does nothing if there is no such row. */
-  update(key: TableKey<R, Key>, changes: Partial<Omit<R, Key>>): void
+  update(key: KeyValue, changes: Partial<Omit<R, Key>>): void
   /**
    * Adds amounts to columns of the row with this key. Does nothing if there is no such row. An amount given as a string
    * is treated as an exact decimal.
    */
-  add(key: TableKey<R, Key>, amounts: { readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }): void
+  add(key: KeyValue, amounts: { readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }): void
   /**
    * Inserts a row, or updates the existing row with the same key. In an update, the values of the `add` columns are
    * added to the stored values, and the `insertOnly` columns are left unchanged.
    */
   upsert(
-    row: New & Pick<R, Key>,
+    row: New & Pick<R, Exclude<Key, Defaulted>>,
     options?: {
       readonly add?: readonly Exclude<keyof R, Key>[] | undefined
       readonly insertOnly?: readonly (keyof R)[] | undefined
     },
   ): void
   /** Deletes the row with this key, if there is one. */
-  delete(key: TableKey<R, Key>): void
+  delete(key: KeyValue): void
 }
 
 /** The type of the `tables` object that is passed to a command's `run`. */
 export type TableWriters<T extends Tables> = {
-  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer New>
+  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer New, infer Defaulted>
     ? [Key] extends [never]
-      ? TableAppender<New>
-      : TableWriter<R, Key, New>
+      ? T[Name] extends UntypedKey
+        ? TableWriter<R, never, New, never, AnyKey<R>>
+        : TableAppender<New>
+      : TableWriter<R, Key, New, Defaulted>
     : never
 }
 
 /** The type of the tables that are passed to a query's `load`. */
 export type TableReaders<T extends Tables> = {
-  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer _New> ? TableReader<R, Key> : never
+  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer _New, infer _Defaulted>
+    ? TableReader<R, Key, T[Name] extends UntypedKey ? AnyKey<R> : TableKey<R, Key>>
+    : never
 }
 
 /**
  * Declares a table of a database. Headrace does not create the table, and checks the declaration against
  * the database when the app starts. Throws 'app-invalid', 'option-unknown' and 'option-invalid'.
  */
-export function table<R extends RowOf<R> = Row, New = Partial<R>>(
+export function table<R extends RowOf<R> = Row, New = Partial<R>, Defaulted extends keyof R = never>(
   database: DatabaseHandle,
   name: string,
-  options: TableOptions<NoInfer<R>> = {},
-): KeylessTable<R, New> {
+  options?: TableOptions<NoInfer<R>>,
+): KeylessTable<R, New, Defaulted>
+/** Declares a table whose rows have values that need a conversion, such as JSON. */
+export function table<R extends object, New = Partial<R>, Defaulted extends keyof R = never>(
+  database: DatabaseHandle,
+  name: string,
+  options: TableOptions<NoInfer<R>> & Conversions<NoInfer<R>>,
+): KeylessTable<R, New, Defaulted>
+export function table(database: DatabaseHandle, name: string, options: TableOptions = {}): KeylessTable<Record<string, unknown>> {
   const parts = typeof name === 'string' ? name.split('.') : []
   if (database?.kind !== 'database')
     throw new HeadraceError('app-invalid', "The first argument of table() must be a database, as in table(sqlite('shop'), 'stock').")
@@ -158,12 +201,20 @@ export function table<R extends RowOf<R> = Row, New = Partial<R>>(
       'app-invalid',
       `The table name ${JSON.stringify(name)} is not valid: write it without SQL quotes or control characters, as in 'stock' or 'shop.stock'. Names with headrace_ are reserved.`,
     )
-  checkOptions(`table '${name}'`, options, ['readOnly', 'triggersSet'])
+  checkOptions(`table '${name}'`, options, ['readOnly', 'triggersSet', 'casing', 'columns', 'hideOtherColumns'])
   const { readOnly = false, triggersSet = [] } = options
   if (typeof readOnly !== 'boolean') throw new HeadraceError('option-invalid', `readOnly of table '${name}' must be true or false.`)
   if (!Array.isArray(triggersSet) || !triggersSet.every((column) => typeof column === 'string'))
     throw new HeadraceError('option-invalid', `triggersSet of table '${name}' must be a list of columns, such as ['updated_at'].`)
-  const declared = { kind: 'table', database, name, options: Object.freeze({ ...options }) } as const
+  const { casing, columns, hideOtherColumns, ...plain } = options
+  const mapping = mappingOf(name, { casing, columns, hideOtherColumns })
+  const columnOf = (property: string): string => {
+    const column = mapping === undefined ? property : mapping.ofProperty(property)?.name
+    if (column !== undefined) return column
+    throw new HeadraceError('app-invalid', `The table '${name}' ${mapping?.noSuchProperty(property)}`)
+  }
+  if (plain.triggersSet !== undefined) plain.triggersSet = triggersSet.map(columnOf)
+  const declared = { kind: 'table', database, name, options: Object.freeze(plain), mapping } as const
   return Object.freeze({
     ...declared,
     keyColumns: [],
@@ -175,7 +226,7 @@ export function table<R extends RowOf<R> = Row, New = Partial<R>>(
           `The key of table '${name}' must name each column once, as in .key('id') or .key('post', 'fan').`,
         )
       // The list is not frozen, because every table call loops over it, and V8 is slow to iterate a frozen array.
-      return Object.freeze({ ...declared, keyColumns: columns })
+      return Object.freeze({ ...declared, keyColumns: columns.map(columnOf) })
     },
   })
 }

@@ -1,2 +1,3 @@
 /** `headrace/drizzle`: Drizzle inside commands and queries. Needs the package `drizzle-orm`. */
 export { type DrizzleClient, type DrizzleOptions, type DrizzleRelationsOptions, drizzleFor, type SqliteRunResult } from '../orm/drizzle.ts'
+export { type DrizzleTable, type TableOfOptions, tableOf } from '../orm/drizzle-tables.ts'

@@ -57,15 +57,17 @@ export class TableSchemas {
   }
 }
 
-function validateDeclaration({ database, name, keyColumns, options }: DeclaredTable, schema: TableSchema | null): TableSchema {
+function validateDeclaration({ database, name, keyColumns, options, mapping }: DeclaredTable, schema: TableSchema | null): TableSchema {
   const invalid = (problem: string): HeadraceError =>
     new HeadraceError('table-invalid', `The table '${name}' of database '${database.name}' ${problem}`, {
       details: { database: database.name, table: name },
     })
   if (schema === null)
     throw invalid('does not exist. Correct the name in table(), or create the table. On a server, headrace migrate runs your schema.')
-  const missing = [...keyColumns, ...(options.triggersSet ?? [])].find((column) => !schema.columns.has(column))
-  if (missing !== undefined) throw invalid(noSuchColumn(schema, missing))
+  const nameOf = (column: string): string => mapping?.ofColumn(column)?.property ?? column
+  const listed = mapping?.listed.map((column) => column.name) ?? []
+  const missing = [...keyColumns, ...(options.triggersSet ?? []), ...listed].find((column) => !schema.columns.has(column))
+  if (missing !== undefined) throw invalid(noSuchColumn(schema, missing, nameOf(missing)))
   const isKey = (columns: readonly string[]): boolean =>
     columns.length === keyColumns.length && columns.every((each) => keyColumns.includes(each))
   if (keyColumns.length > 0 && schema.isView === true && !schema.uniqueKeys.some(isKey)) {
@@ -75,21 +77,21 @@ function validateDeclaration({ database, name, keyColumns, options }: DeclaredTa
     )
   }
   if (keyColumns.length > 0 && !schema.uniqueKeys.some(isKey)) {
-    const others = schema.uniqueKeys.map((columns) => `(${columns.join(', ')})`).join(' or ')
+    const others = schema.uniqueKeys.map((columns) => `(${columns.map(nameOf).join(', ')})`).join(' or ')
     throw invalid(
-      `has no primary key or unique index on exactly (${keyColumns.join(', ')}). ${others === '' ? 'Add' : `Either use ${others} as the key, or add`} such an index. A partial or deferrable index does not count.`,
+      `has no primary key or unique index on exactly (${keyColumns.map(nameOf).join(', ')}). ${others === '' ? 'Add' : `Either use ${others} as the key, or add`} such an index. A partial or deferrable index does not count.`,
     )
   }
   const changing = keyColumns.find((column) => schema.columns.get(column)?.isComputed === true || options.triggersSet?.includes(column))
   if (changing !== undefined)
-    throw invalid(`cannot have '${changing}' in its key, because the database changes that column. Use other unique columns.`)
+    throw invalid(`cannot have '${nameOf(changing)}' in its key, because the database changes that column. Use other unique columns.`)
   return schema
 }
 
 /** Returns the end of an error message about a table that lacks a column, with a suggestion if a similar column exists. */
-export function noSuchColumn({ columns }: TableSchema, column: string): string {
+export function noSuchColumn({ columns }: TableSchema, column: string, property = column): string {
   const suggestion = nearestWord(column, [...columns.keys()])
-  return `has no column ${JSON.stringify(column.slice(0, 80))}${suggestion === null ? '.' : `; did you mean '${suggestion}'?`}`
+  return `has no column ${JSON.stringify(column.slice(0, 80))}${property === column ? '' : ` for the property '${property}'`}${suggestion === null ? '.' : `; did you mean '${suggestion}'?`}`
 }
 
 export function declaredTables({ commands, queries }: Pick<Definition, 'commands' | 'queries'>): DeclaredTable[] {

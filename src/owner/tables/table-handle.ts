@@ -1,19 +1,24 @@
 /**
  * The table object that a handler receives. The handle validates and copies the arguments of each call, and passes the
- * call to a `TableAccess`.
+ * call to a `TableAccess`. If the table has a `ColumnMapping`, the handler's *names* are properties. Everything behind
+ * the handle sees only columns and their stored values.
  */
+import type { ColumnMapping, MappedColumn } from '../../app/column-mapping.ts'
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { Selection } from '../../databases/selection-contract.ts'
 import { copyDate } from '../../std/precise-dates.ts'
-import type { TableSchema } from '../../databases/table-contract.ts'
+import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
+import { type TableSchema, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { describeType, typeTagOf } from '../../std/options/arguments.ts'
 import type { TableAccess } from './table-access-base-class.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
 import { adviceForMissingKey, nextIdProblemOf } from './id-column.ts'
 import { type CallContext, countSelection, findRowsMax, findSelection } from './read-arguments.ts'
+import { mapRow, mapValue } from './mapped-rows.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
 import { shapeOf, type WriteMethod } from './row-writes.ts'
 import { SnapshotCheck } from './snapshot-check.ts'
@@ -65,19 +70,31 @@ export class ReadHandle<T> {
 
   get(key: unknown, ...extra: unknown[]): Promise<unknown> {
     this.refuseExtra('get', extra)
-    return this.#reader.get(this.#table, this.keyOf('get', key))
+    return this.mapRows(this.#reader.get(this.#table, this.keyOf('get', key)))
   }
 
   find(where: unknown, ...rest: unknown[]): Promise<unknown> {
     const [options, ...extra] = areLoopArguments(rest) ? [] : rest
     this.refuseExtra('find', extra)
     const selection = findSelection(this.#contextOf('find'), where, options)
-    return selection.limit === 0 ? Promise.resolve([]) : this.#reader.find(this.#table, selection)
+    return selection.limit === 0 ? Promise.resolve([]) : this.mapRows(this.#reader.find(this.#table, selection))
   }
 
   count(where?: unknown, ...extra: unknown[]): Promise<unknown> {
     this.refuseExtra('count', extra)
     return this.#reader.count(this.#table, countSelection(this.#contextOf('count'), where))
+  }
+
+  protected mapRows(read: Promise<unknown>): Promise<unknown> {
+    const { name, mapping } = this.#declared
+    if (mapping === undefined) return read
+    return this.mapResult(read, (found) =>
+      Array.isArray(found) ? found.map((row) => mapRow(name, mapping, row)) : found && mapRow(name, mapping, found as Row),
+    )
+  }
+
+  protected mapResult(read: Promise<unknown>, map: (found: unknown) => unknown): Promise<unknown> {
+    return allowUnawaited(read.then(map))
   }
 
   protected refuseExtra(call: keyof typeof signatures, extra: readonly unknown[]): void {
@@ -94,23 +111,43 @@ export class ReadHandle<T> {
   protected keyOf(call: string, key: unknown): Record<string, SqlValue> {
     const columns = this.keyColumns(call)
     const row: Record<string, SqlValue> = {}
-    if (columns.length > 1 && !isObject(key)) throw this.misuse(call, `needs the key as an object: { ${columns.join(', ')} }.`)
-    for (const name of columns) {
+    if (columns.length > 1 && !isObject(key))
+      throw this.misuse(call, `needs the key as an object: { ${columns.map(this.nameOf, this).join(', ')} }.`)
+    for (const column of columns) {
+      const name = this.nameOf(column)
       const value = columns.length === 1 ? key : (key as Row)[name]
       if (value === null || value === undefined) throw this.misuse(call, `got ${value} for the key column '${name}'.`)
-      row[name] = this.#valueOf(call, name, value)
+      row[column] = this.storedValueOf(call, name, value)
     }
     return row
   }
 
-  /** Copies the given columns into `row`, and returns their names. */
+  /** Copies the given columns into `row`, and returns their names in the database. */
   protected copy(call: string, columns: unknown, row: Record<string, SqlValue>): string[] {
     if (!isObject(columns)) throw this.misuse(call, 'needs an object with a value for each column.')
     const names = Object.keys(columns)
     if (names.length === 0 && typeTagOf(columns) !== 'Object')
       throw this.misuse(call, `needs a plain object with a value for each column, not ${describeType(columns)}.`)
-    for (const name of names) row[this.#columnOf(call, name)] = this.#valueOf(call, name, (columns as Row)[name])
+    for (let index = 0; index < names.length; index++) {
+      const name = names[index] as string
+      const column = this.columnOf(call, name)
+      row[column] = this.storedValueOf(call, name, (columns as Row)[name])
+      names[index] = column
+    }
     return names
+  }
+
+  protected columnOf(call: string, name: string): string {
+    const { mapping } = this.#declared
+    const schema = this.#schema
+    const column = mapping === undefined ? name : mapping.ofProperty(name)?.name
+    if (column !== undefined && schema?.columns.has(column) !== false) return column
+    const problem = mapping?.noSuchProperty(name, schema?.columns.keys()) ?? noSuchColumn(schema as TableSchema, name)
+    throw this.misuse(call, `failed, because the table ${problem}`)
+  }
+
+  protected nameOf(column: string): string {
+    return this.#declared.mapping?.ofColumn(column)?.property ?? column
   }
 
   protected misuse(call: string, problem: string): HeadraceError {
@@ -120,30 +157,47 @@ export class ReadHandle<T> {
   #contextOf(call: string): CallContext {
     return {
       key: this.keyColumns(call),
-      columnOf: (name) => this.#columnOf(call, name),
-      nameOf: (column) => column,
-      valueOf: (name, value) => this.#valueOf(call, name, value),
+      columnOf: (name) => this.columnOf(call, name),
+      nameOf: (column) => this.nameOf(column),
+      valueOf: (name, value) => {
+        // A JSON value looks like an object of comparisons, and equal values may have different texts.
+        if (this.#declared.mapping?.ofProperty(name)?.json === true)
+          throw this.misuse(call, `can compare the JSON column '${name}' only with null. Filter the returned rows, or use sql.`)
+        return this.storedValueOf(call, name, value)
+      },
       misuse: (problem) => this.misuse(call, problem),
     }
   }
 
-  #columnOf(call: string, name: string): string {
-    if (this.#schema?.columns.has(name) === false) throw this.misuse(call, `failed, because the table ${noSuchColumn(this.#schema, name)}`)
-    return name
+  /** Calls a function from the options of the table. */
+  protected computed(call: string, name: string, compute: (value: never) => unknown, ...value: [unknown?]): unknown {
+    try {
+      return Reflect.apply(compute, undefined, value)
+    } catch (cause) {
+      throw Object.assign(this.misuse(call, `cannot compute the value of '${name}': ${errorMessage(cause)}`), { cause })
+    }
   }
 
-  #valueOf(call: string, name: string, value: unknown): SqlValue {
+  protected storedValueOf(call: string, name: string, given: unknown): SqlValue {
+    const convert = this.#declared.mapping?.ofProperty(name)?.toDatabase
+    const isPlain = convert === undefined || given === null || given === undefined || given instanceof Promise
+    const value = isPlain ? given : this.computed(call, name, convert, given)
     const type = typeof value
     if (type === 'string' || type === 'boolean' || type === 'bigint' || value === null) return value as SqlValue
     if (type === 'number' && !Number.isNaN(value)) return value as number
     if (isDate(value) && !Number.isNaN(value.getTime())) return copyDate(value)
     if (value instanceof Uint8Array) return new Uint8Array(value)
-    throw this.misuse(call, `got ${invalidValue(value)} for '${name}'. ${remedyFor(call, value, this.#declared.keyColumns.includes(name))}`)
+    throw this.misuse(
+      call,
+      `got ${invalidValue(value)} for '${name}'. ${remedyFor(call, value, this.#declared.keyColumns.includes(this.columnOf(call, name)))}`,
+    )
   }
 }
 
 const isObject = (value: unknown): value is object =>
   typeof value === 'object' && value !== null && !Array.isArray(value) && !(value instanceof Promise)
+
+const isTimeValue = (value: unknown): boolean => isDate(value) || (typeof value === 'string' && /^\d{4}-\d\d-\d\d[ T]\d\d:/.test(value))
 
 function invalidValue(value: unknown): string {
   if (value === undefined || typeof value === 'number') return String(value)
@@ -157,7 +211,7 @@ function remedyFor(call: string, value: unknown, isKey: boolean): string {
   if (isKey) return 'A key column takes one plain value, such as a string or a number.'
   if (call === 'add') return 'Pass a number or a decimal string, or omit the column.'
   if (value === undefined) return 'Check that every read is awaited. Use null for no value, or omit the column.'
-  return `Use JSON.stringify() for a JSON column${call === 'update' ? ', and add() to increment a number' : ''}.`
+  return `Use JSON.stringify() or the column option json for a JSON column${call === 'update' ? ', and add() to increment a number' : ''}.`
 }
 
 class TableHandle extends ReadHandle<BoundTable> {
@@ -193,13 +247,30 @@ class TableHandle extends ReadHandle<BoundTable> {
     this.keyColumns('nextId')
     const problem = nextIdProblemOf(this.#table)
     if (problem !== null) throw this.misuse('nextId', problem)
-    return this.#access.nextId(this.#table)
+    const id = this.#access.nextId(this.#table)
+    const mapped = this.#declared.mapping?.ofColumn(this.#table.idColumn)
+    return mapped === undefined ? id : this.mapResult(id, (found) => mapValue(this.#declared.name, mapped, found))
+  }
+
+  /** A failed conversion ends the handler, as a failed read does. */
+  protected override mapResult(read: Promise<unknown>, map: (found: unknown) => unknown): Promise<unknown> {
+    return read.then((found) => {
+      try {
+        return map(found)
+      } catch (error) {
+        this.#access.fail(error)
+        return new Promise(() => undefined)
+      }
+    })
   }
 
   insert(row: unknown, ...extra: unknown[]): void {
     this.refuseExtra('insert', extra)
     const values: Record<string, SqlValue> = {}
-    this.#write('insert', values, this.#newRow('insert', row, values))
+    const names = this.copy('insert', row, values)
+    this.#fill('insert', 'default', this.#declared.mapping?.withDefault, values, names)
+    this.#checkNewRow('insert', values, names)
+    this.#write('insert', values, names)
   }
 
   upsert(row: unknown, given: unknown = {}, ...extra: unknown[]): void {
@@ -210,14 +281,23 @@ class TableHandle extends ReadHandle<BoundTable> {
       throw this.misuse('upsert', `needs its options as an object such as { add: ['likes'] }, not ${describeType(options)}.`)
     const key = this.keyColumns('upsert')
     const values: Record<string, SqlValue> = {}
-    const names = this.#newRow('upsert', row, values)
-    const { add = [], insertOnly = [], ...others } = options
+    const names = this.copy('upsert', row, values)
+    const { mapping } = this.#declared
+    const defaulted = mapping === undefined ? [] : this.#fillUpsert(mapping, values, names)
+    this.#checkNewRow('upsert', values, names)
+    let { add = [], insertOnly = [], ...others } = options
     if (!Array.isArray(add) || !Array.isArray(insertOnly) || Object.keys(others).length > 0)
       throw this.misuse('upsert', "takes only the options add and insertOnly, each a list of columns such as ['likes'].")
+    if (mapping !== undefined) {
+      const columnOf = (name: unknown): string => this.columnOf('upsert', String(name))
+      add = add.map(columnOf)
+      insertOnly = [...insertOnly.map(columnOf), ...defaulted.filter((column) => !key.includes(column) && !add.includes(column))]
+    }
     const missing = [...add, ...insertOnly].find((name) => !names.includes(name))
-    if (missing !== undefined) throw this.misuse('upsert', `has '${missing}' in its options, but not in its row.`)
+    if (missing !== undefined) throw this.misuse('upsert', `has '${this.nameOf(missing)}' in its options, but not in its row.`)
     const clash = add.find((name) => key.includes(name) || insertOnly.includes(name))
-    if (clash !== undefined) throw this.misuse('upsert', `cannot add to '${clash}', which is part of the key or of insertOnly.`)
+    if (clash !== undefined)
+      throw this.misuse('upsert', `cannot add to '${this.nameOf(clash)}', which is part of the key or of insertOnly.`)
     this.#checkAmounts('upsert', values, add)
     this.#write('upsert', values, names, add, insertOnly)
   }
@@ -237,13 +317,45 @@ class TableHandle extends ReadHandle<BoundTable> {
     this.#write('delete', this.keyOf('delete', key), [])
   }
 
-  #newRow(call: WriteMethod, row: unknown, values: Record<string, SqlValue>): string[] {
-    const names = this.copy(call, row, values)
+  /** Gives a value to each of `columns` that the write omits, and appends the column to `names`. */
+  #fill(
+    call: WriteMethod,
+    source: 'default' | 'onUpdate',
+    columns: readonly MappedColumn[] | undefined,
+    values: Record<string, SqlValue>,
+    names: string[],
+  ): void {
+    if (columns === undefined) return
+    for (const { name, property, [source]: compute } of columns) {
+      if (Object.hasOwn(values, name)) continue
+      values[name] = this.storedValueOf(call, property, this.computed(call, property, compute as () => unknown))
+      names.push(name)
+    }
+  }
+
+  /**
+   * Returns the columns that got a default, which an existing row must not get. An upsert has one value for a column, so
+   * `onUpdate` must also suit a new row: it is the same function as the default, or both are times.
+   */
+  #fillUpsert({ withDefault, withOnUpdate }: ColumnMapping, values: Record<string, SqlValue>, names: string[]): string[] {
+    for (const { name, property, onUpdate, default: onInsert } of withOnUpdate) {
+      if (Object.hasOwn(values, name) || onInsert === onUpdate) continue
+      const isTime = (compute: () => unknown): boolean => isTimeValue(this.computed('upsert', property, compute))
+      const mayBeTime = onInsert === undefined ? this.#table.schema.columns.get(name)?.defaultValue === unknown : isTime(onInsert)
+      if (!mayBeTime || !isTime(onUpdate as () => unknown))
+        throw this.misuse('upsert', `needs a value for '${property}', because its values for a new row and for an update differ.`)
+    }
+    this.#fill('upsert', 'onUpdate', withOnUpdate, values, names)
+    const count = names.length
+    this.#fill('upsert', 'default', withDefault, values, names)
+    return names.slice(count)
+  }
+
+  #checkNewRow(call: WriteMethod, values: Row, names: readonly string[]): void {
     if (names.length === 0) throw this.misuse(call, 'needs at least one column.')
     for (const name of this.#declared.keyColumns)
       if ((values[name] ?? null) === null)
-        throw this.misuse(call, `needs a value for the key column '${name}'. ${adviceForMissingKey(this.#table, name, call)}`)
-    return names
+        throw this.misuse(call, `needs a value for the key column '${this.nameOf(name)}'. ${adviceForMissingKey(this.#table, name, call)}`)
   }
 
   #change(method: 'update' | 'add', key: unknown, changes: unknown): void {
@@ -251,17 +363,32 @@ class TableHandle extends ReadHandle<BoundTable> {
     const names = this.copy(method, changes, values)
     for (const name of this.#declared.keyColumns)
       if (names.includes(name))
-        throw this.misuse(method, `cannot change the key column '${name}'. Omit it, or delete the row and insert a new one.`)
+        throw this.misuse(method, `cannot change the key column '${this.nameOf(name)}'. Omit it, or delete the row and insert a new one.`)
     if (method === 'add') this.#checkAmounts(method, values, names)
-    if (names.length > 0) this.#write(method, values, names)
-    else this.#access.countCall(true)
+    if (names.length === 0) return this.#access.countCall(true)
+    const withOnUpdate = this.#declared.mapping?.withOnUpdate
+    if (method === 'update') this.#fill(method, 'onUpdate', withOnUpdate, values, names)
+    else if (withOnUpdate?.length && this.#declared.options.readOnly !== true) {
+      // No statement both adds to columns and sets columns.
+      const row = this.keyOf(method, key)
+      const set: string[] = []
+      this.#fill(
+        method,
+        'onUpdate',
+        withOnUpdate.filter(({ name }) => !names.includes(name)),
+        row,
+        set,
+      )
+      if (set.length > 0) this.#write('update', row, set)
+    }
+    this.#write(method, values, names)
   }
 
   #checkAmounts(call: WriteMethod, values: Row, names: readonly string[]): void {
     for (const name of names) {
       const amount = values[name]
       const isNumber = typeof amount === 'string' ? /^-?\d+(\.\d+)?$/.test(amount) : typeof amount === 'bigint' || Number.isFinite(amount)
-      if (!isNumber) throw this.misuse(call, `needs a number to add to '${name}'.`)
+      if (!isNumber) throw this.misuse(call, `needs a number to add to '${this.nameOf(name)}'.`)
     }
   }
 

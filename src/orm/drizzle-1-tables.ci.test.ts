@@ -1,0 +1,1 @@
+import './drizzle-tables.ci.test.ts?drizzle-1'
