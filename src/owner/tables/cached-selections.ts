@@ -11,7 +11,7 @@ import type { BoundTable } from './bound-table.ts'
 import { idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { readAheadOf } from './read-ahead.ts'
 import type { Filter } from './selection-filter.ts'
-import { type Change, type RowCount, RowList, touches } from './selection-results.ts'
+import { type Change, type RowCount, type RowList, touches } from './selection-results.ts'
 
 /** A wave with more different selections of one group and shape reads ahead at once, because each write would update them all. */
 const separateReadsMax = 8
@@ -117,9 +117,10 @@ export class CachedSelections {
     return lost
   }
 
-  /** Drops the lists that have this version of the row. */
+  /** Drops the lists that would return this version of the row. */
   forget(id: string, row: PredictedRow): void {
-    for (const index of this.#indexes.values()) this.#keep(index, [row], ({ result }) => !(result instanceof RowList && result.has(id)))
+    const isKept = ({ result }: Entry): boolean => result.filter.kind === 'count' || !(result as RowList).has(id)
+    for (const index of this.#indexes.values()) this.#keep(index, [row], isKept)
   }
 
   clear(): void {
