@@ -205,8 +205,11 @@ export class TableSegment {
         if (active.length === 0 && !needsWave) return runs
         const reading = active.filter((run) => run.hasPendingReads)
         const isWave = reading.length > 0 || needsWave
-        if (mayShare && isWave && stopTimers === null && this.cache.hasRequestedSelections) {
+        if (mayShare && isWave && this.cache.hasRequestedSelections) {
           mayShare = false
+          // The time of the later handlers must not count against this one.
+          for (const stop of stopTimers ?? []) stop()
+          stopTimers = null
           await runLater?.()
           continue
         }
