@@ -122,6 +122,8 @@ export interface TableSchema {
   /** True for a view, and for a foreign or virtual table. Any write may change its rows, and it cannot get an index. */
   readonly isView?: boolean
   readonly hasRowSecurity?: boolean
+  /** True if this schema ignores the table's row-level security, because the account bypasses it. Another role may not. */
+  readonly bypassesRowSecurity?: boolean
   /** True if a policy or a lack of privileges may hide rows from the account, unless it chooses a tenant or a role. */
   readonly hidesRows?: boolean
   /** A string that changes whenever the table's definition changes. */
@@ -203,8 +205,8 @@ export interface TableCatalog {
    * stands for all tables. Rejects with 'row-locked' after the timeout for locks. An engine may leave the wait to its locks.
    */
   awaitPrepared?(database: ReadDatabase, tables: readonly TableSchema[] | null): Promise<unknown>
-  /** Reads the schema of a table. Resolves with null if the table does not exist. */
-  describe(database: ReadDatabase, name: string): Promise<TableSchema | null>
+  /** Reads the schema of a table. Resolves with null if the table does not exist. For `forAnyRole`, see `bypassesRowSecurity`. */
+  describe(database: ReadDatabase, name: string, forAnyRole?: boolean): Promise<TableSchema | null>
   /**
    * Rejects with 'sql-conflict' if one of the tables has been altered since `describe` read it. Called after the last
    * statement on these tables, when the transaction's locks prevent further changes. If one of the tables has `timeDefaults`,

@@ -3,20 +3,22 @@ import { describe, expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
 import { accept, table } from '../../src/index.ts'
 import { collectEvents } from '../support/apps.ts'
-import { type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
+import { asOwnRole, type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 
 /** Starts an app that declares the named tables with the key `id`. Its `batch` returns the outcomes and the reasons of the fallbacks. */
-async function start(engine: Engine, statements: readonly string[], names: readonly string[]) {
-  const { handle, runExternal } = await openDatabase(engine, 'create table if not exists unused (n integer)')
+async function start(engine: Engine, statements: readonly string[], names: readonly string[], mapUrl?: typeof asOwnRole) {
+  const { handle, runExternal } = await openDatabase(engine, 'create table if not exists unused (n integer)', 'shop', mapUrl)
   for (const statement of statements) await runExternal(statement)
-  const shop = await startSteps(Object.fromEntries(names.map((name) => [name, table<Row>(handle, name).key('id')])))
+  const shop = await startSteps(Object.fromEntries(names.map((name) => [name, table<Row>(handle, name).key('id')])), {
+    constraints: { '*': 'violation' },
+  })
   const events = collectEvents('headrace:costs')
   async function batch(...steps: Step[]) {
     events.length = 0
     const outcomes = await shop.batch(...steps)
     return { outcomes, reasons: events.flatMap(({ costs }) => costs.flatMap(({ fallbacks }) => fallbacks.map(({ reason }) => reason))) }
   }
-  return { batch, runExternal }
+  return { batch, alone: shop.alone, runExternal }
 }
 
 const auction = [
@@ -108,6 +110,65 @@ export function describeOrdinarySchemas(engine: Engine): void {
       )
       await runExternal('insert into bid values (1, 1)')
       expect((await batch(({ person }) => person.update(1, { mail: 9 }), readCode)).outcomes).toEqual([null, 9])
+    })
+  })
+
+  if (engine === 'postgres') describeBypass()
+}
+
+/** Returns a statement in which `%1$I` is the app's account, and `%2$I` is another role. */
+const withRoles = (sql: string): string =>
+  `do $do$ begin execute format($sql$ ${sql} $sql$, 'app_' || current_database(), 'member_' || current_database()); end $do$`
+
+/** The policy refuses a high number. It calls a function, and another function changes the role, as on Supabase. */
+const secured = [
+  `create table doc (id integer primary key, n integer); insert into doc values (1, 0); alter table doc enable row level security;
+    create function is_editor() returns boolean language sql stable as 'select false';
+    create policy visible on doc for select using (true);
+    create policy editable on doc for update using (true) with check (n < 5 or is_editor());
+    create table login (id integer primary key); grant all on doc, login to public;
+    create function act() returns trigger language plpgsql as $$ begin
+      perform set_config('role', 'member_' || current_database(), true); return new; end $$;
+    create trigger act after insert on login for each row execute function act()`,
+  withRoles('create role %2$I; grant %2$I to %1$I'),
+]
+
+function describeBypass(): void {
+  const increment: Step = async ({ doc }) => {
+    const { n } = await doc.get(1)
+    doc.update(1, { n: n + 1 })
+    return accept(n)
+  }
+  /** The policy refuses the first update, which a merge would hide. */
+  const upAndDown: Step = ({ doc }) => void [doc.update(1, { n: 9 }), doc.update(1, { n: 0 })]
+  const refused = expect.stringMatching(/^violation|row-level security/)
+
+  describe('row-level security', () => {
+    it('costs no fallback while the account bypasses it, and applies as soon as the account stops', async () => {
+      const { batch, runExternal } = await start('postgres', secured, ['doc'], asOwnRole)
+      const bypasses: [string, string][] = [
+        ['alter role %1$I bypassrls', 'alter role %1$I nobypassrls'],
+        ['alter role %1$I superuser', 'alter role %1$I nosuperuser'],
+        ['alter table doc owner to %2$I', 'alter table doc force row level security'],
+      ]
+      for (const [grant, revoke] of bypasses) {
+        await runExternal(withRoles(grant))
+        expect(await batch(increment, increment, increment, upAndDown), grant).toEqual({ outcomes: [0, 1, 2, null], reasons: [] })
+        await runExternal(withRoles(revoke))
+        expect((await batch(upAndDown)).outcomes, revoke).toEqual([refused])
+      }
+    })
+
+    it('applies to the role that a trigger or a handler sets', async () => {
+      const { batch, alone } = await start('postgres', [...secured, withRoles('alter role %1$I bypassrls')], ['doc', 'login'], asOwnRole)
+      const logIn: Step = (tables) => void [tables.login.insert({ id: 1 }), upAndDown(tables, null)]
+      expect((await batch(increment, logIn, upAndDown)).outcomes).toEqual([0, refused, null])
+      expect((await batch(upAndDown, ({ login }) => login.insert({ id: 2 }))).outcomes).toEqual([null, null])
+      const asMember: Step = async (tables, { databases }) => {
+        await databases.database.sql`select set_config('role', 'member_' || current_database(), true)`
+        return increment(tables, null)
+      }
+      expect(await alone(asMember, asMember)).toEqual([0, 1])
     })
   })
 }

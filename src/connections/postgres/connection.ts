@@ -15,7 +15,7 @@ import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import { isConnectionLost, type QueryPhase, isStalePlan, isRefusedAsReadOnly, postgresError, sqlState } from './errors.ts'
+import { isConnectionLost, type QueryPhase, isStalePlan, isRefusedAsReadOnly, postgresError, sqlState, versionCheck } from './errors.ts'
 import { transientReadOnlyError, readOnlyCheckIntervalMs } from '../read-only-server.ts'
 import { requestCancel } from './cancel.ts'
 import { type Lookalike, withLookalikeNote } from './lookalikes.ts'
@@ -339,6 +339,8 @@ export class PostgresConnection {
       if (sqlState(error) === '26000') this.#state.prepared.markAllUnconfirmed()
       const part = failedStatements.get(error as object)
       const [failedPhase, statement] = part?.phase === undefined ? [phase, text] : [part.phase, part.text]
+      // The server keeps a plan with or without its policies when a role gains or loses BYPASSRLS.
+      if (statement?.startsWith(versionCheck) === true) this.#state.prepared.invalidatePlans()
       const translated = postgresError(
         this.#name,
         error,

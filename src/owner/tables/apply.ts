@@ -47,7 +47,7 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   if (parts.length > 1) return requeue(attempt, parts)
   let layout: BoundTables | undefined
   try {
-    layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)))
+    layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)), isAlone(first))
     if (!isAlone(first) && markUnbatched(attempt, commands, layout)) return requeue(attempt, [commands])
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')

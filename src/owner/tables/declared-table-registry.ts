@@ -53,7 +53,8 @@ export class BoundTables {
     this.#bindings = bindings
   }
 
-  static async of(schemas: TableSchemas, batch: Batch, commands: ReadonlySet<AnyCommand>): Promise<BoundTables> {
+  /** Commands that run alone may change their role with SQL, or with a trigger before a read. */
+  static async of(schemas: TableSchemas, batch: Batch, commands: ReadonlySet<AnyCommand>, runAlone: boolean): Promise<BoundTables> {
     const databases = new Map<string, Database>()
     const described = new Map<DeclaredTable, DescribedTable>()
     const bindings = new Map<AnyCommand, readonly Binding[] | HeadraceError>()
@@ -62,7 +63,7 @@ export class BoundTables {
         for (const declared of Object.values(command.options.tables ?? {})) {
           const database = databases.get(declared.database.name) ?? batch.database(declared.database.name)
           databases.set(declared.database.name, database)
-          const schema = await schemas.of(declared, database)
+          const schema = await schemas.of(declared, database, runAlone)
           described.set(declared, {
             declared,
             database,

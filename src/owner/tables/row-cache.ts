@@ -17,7 +17,7 @@ import { awaitPreparedIds } from './locks-across-databases.ts'
 import { hasUnknown, type Lookup, type LookupResult, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
-import { needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
+import { afterSideEffects, needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
 import type { Filter } from './selection-filter.ts'
 import { readSelections } from './selection-reads.ts'
 import { type Change, changeOf } from './selection-results.ts'
@@ -153,8 +153,10 @@ export class RowCache {
   commit(writes: readonly Write[], index: number, keepsOrder: boolean): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
     const lastWithEffects = writes.findLastIndex(({ shape }) => shape.keepsPlace)
+    let earlierFallback: Fallback | null = null
     for (let nth = 0; nth < writes.length; nth++) {
-      const write = writes[nth] as Write
+      const write = afterSideEffects(writes[nth] as Write, earlierFallback)
+      earlierFallback ??= write.shape.sideEffectFallback
       if ((keepsOrder && this.mustFollowLocks(write)) || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
       this.#commitWrite(write, index)
     }

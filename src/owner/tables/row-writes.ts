@@ -125,6 +125,15 @@ function newShape(
   }
 }
 
+/**
+ * Adapts a write to the fallback of an earlier write of its command, if there is one. That write's trigger may have set a
+ * role which does not bypass row-level security.
+ */
+export function afterSideEffects(write: Write, earlier: Fallback | null): Write {
+  if (earlier === null || write.shape.table.schema.bypassesRowSecurity !== true) return write
+  return { ...write, shape: { ...write.shape, sideEffectFallback: earlier, keepsPlace: true, isMergeable: false } }
+}
+
 /** Predicts the row's contents after the write. Returns null if the row does not exist afterwards. */
 export function rowAfter(write: Write, before: PredictedRow | null): PredictedRow | null {
   const { shape, values } = write

@@ -16,6 +16,7 @@ export type DeclaredTable = Tables[string]
 export class TableSchemas {
   readonly #handles: ReadonlyMap<string, CatalogHandle>
   readonly #cache = new Map<DeclaredTable, TableSchema>()
+  readonly #anyRoleCache = new Map<DeclaredTable, TableSchema>()
   readonly #insertTimes = new Map<string, InsertTimes>()
 
   /**
@@ -35,12 +36,21 @@ export class TableSchemas {
     )
   }
 
-  /** Throws 'table-invalid' if the declaration does not match the database. */
-  async of(declared: DeclaredTable, database: ReadDatabase): Promise<TableSchema> {
-    const cached = this.#cache.get(declared)
+  /**
+   * Throws 'table-invalid' if the declaration does not match the database. With `forAnyRole`, the schema also holds after
+   * a handler has changed its role.
+   */
+  async of(declared: DeclaredTable, database: ReadDatabase, forAnyRole = false): Promise<TableSchema> {
+    const schema = await this.#describe(declared, database, false)
+    return forAnyRole && schema.bypassesRowSecurity === true ? this.#describe(declared, database, true) : schema
+  }
+
+  async #describe(declared: DeclaredTable, database: ReadDatabase, forAnyRole: boolean): Promise<TableSchema> {
+    const cache = forAnyRole ? this.#anyRoleCache : this.#cache
+    const cached = cache.get(declared)
     if (cached !== undefined) return cached
-    const schema = validateDeclaration(declared, await this.catalogOf(declared).describe(database, declared.name))
-    this.#cache.set(declared, schema)
+    const schema = validateDeclaration(declared, await this.catalogOf(declared).describe(database, declared.name, forAnyRole))
+    cache.set(declared, schema)
     return schema
   }
 
@@ -54,6 +64,7 @@ export class TableSchemas {
 
   clear(): void {
     this.#cache.clear()
+    this.#anyRoleCache.clear()
   }
 }
 

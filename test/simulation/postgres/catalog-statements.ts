@@ -47,6 +47,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     needsFallback: false,
     needsOrder: false,
     hasRowSecurity: false,
+    bypassesRowSecurity: false,
     hidesRows: false,
     readsOtherRows: false,
     sideEffects: null,

@@ -39,8 +39,11 @@ const functionMayWrite = String.raw`case (select lanname from pg_language where 
     or exists (select from pg_proc g where g.oid >= 16384 and g.prorettype <> 'trigger'::regtype and strpos(lower(f.prosrc), lower(replace(g.proname, '"', '""'))) > 0)
   else f.oid >= 16384 and f.prosrc <> 'moddatetime' end`
 
+/** The policies of the table `t`, unless they are ignored. */
+const policies = `${policiesOf('t.oid')} and has_policies`
+
 /** True if a write to the table `t` may run statements that write other rows. */
-const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}`)}
+const writesOtherRows = `(relhasrules or ${callsOwnFunction(`${expressionsOf('t.oid')} union all ${policies}`)}
   or exists (select from pg_trigger join pg_proc f on f.oid = tgfoid where tgrelid = any(oids) and ${isOwnTrigger} and ${functionMayWrite}))`
 
 /** True if a trigger of the table `t` calls a function in its condition, or has a query in its source. */
@@ -49,7 +52,7 @@ const triggerMayQuery = String.raw`exists (select from pg_trigger join pg_proc f
 
 /** True if a write to the table `t` may change a setting. A statement that a trigger runs may reach any function. */
 const writeChangesSettings = `case when ${writesOtherRows} or ${triggerMayQuery} then ${changesSettingsSql()}
-  else exists ((${expressionsOf('t.oid')} union all ${policiesOf('t.oid')}) intersect (${settingExpressionsSql})) end`
+  else exists ((${expressionsOf('t.oid')} union all ${policies}) intersect (${settingExpressionsSql})) end`
 
 /**
  * True if an expression may call a function that writes, without naming it before a parenthesis: as an operator, a cast, a
@@ -132,6 +135,7 @@ export const isDescribeQuery = (sql: string): boolean => sql.startsWith(describe
 // A domain may refuse null or get a default at any time. Reporting it as NOT NULL makes both values unknown.
 const describeQuery = (
   name: string,
+  forAnyRole: boolean,
 ): string => `${describeStart}, t.oid, 'version', ${versionSql}, 'triggersVersion', ${triggersVersionSql},
   'descendants', oids[2:], 'hasInheritors', relkind <> 'p' and cardinality(oids) > 1,
   'isUtf8', current_setting('server_encoding') = 'UTF8',
@@ -186,17 +190,19 @@ const describeQuery = (
   'needsFallback', relkind not in ('r', 'p') or relhasrules or ${triggerMaySkip} or ${policyMaySkip}
     or ${writesPerStatement} or ${expressionUsesRows} or case when ${triggerNeedsOrder} then ${readsLastIdSql()} else false end,
   'needsOrder', ${triggerNeedsOrder},
-  'hasRowSecurity', relrowsecurity, 'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
+  'hasRowSecurity', has_policies, 'bypassesRowSecurity', relrowsecurity and not has_policies,
+  'hidesRows', row_security_active(t.oid) or not has_table_privilege(t.oid, 'select'),
   'readsOtherRows', row_security_active(t.oid) and (exists (select from pg_policy where polrelid = t.oid and polqual::text like '%{SUBLINK %')
-    or ${callsOwnFunction(policiesOf('t.oid'))}),
+    or ${callsOwnFunction(policies)}),
   'sideEffects', case
     when exists (select from pg_trigger where tgrelid = any(oids) and ${isOwnTrigger}) then 'has triggers'
     when relkind = 'p' or relhassubclass or exists (select from pg_inherits where inhrelid = t.oid) then 'is partitioned or inherited'
     when relkind <> 'r' or relhasrules then 'is a view, a foreign table or a table with rules'
-    when relrowsecurity then 'has row-level security'
+    when has_policies then 'has row-level security'
     when exists ((${expressionsOf('t.oid')}) intersect (${settingExpressionsSql})) then 'has a default or a check that changes a setting'
     when ${callsOwnFunction(expressionsOf('t.oid'))} then 'has a default or a check that calls a function of your own' end)::text as facts
-from pg_class t, lateral (select ${familyOf('t.oid')} as oids offset 0) as members where t.oid = ${oidOf(name)}`
+from pg_class t, lateral (select ${familyOf('t.oid')} as oids,
+  t.relrowsecurity and (${forAnyRole} or row_security_active(t.oid)) as has_policies offset 0) as members where t.oid = ${oidOf(name)}`
 
 interface TableDescription {
   readonly identity: string
@@ -213,6 +219,7 @@ interface TableDescription {
   readonly needsFallback: boolean
   readonly needsOrder: boolean
   readonly hasRowSecurity: boolean
+  readonly bypassesRowSecurity: boolean
   readonly hidesRows: boolean
   readonly readsOtherRows: boolean
   readonly columns: readonly {
@@ -256,8 +263,8 @@ export const tableCatalog: TableCatalog = {
 
   awaitPrepared: (database, tables) => runQuery(database, awaitPreparedSql(tables)),
 
-  async describe(database, name) {
-    const [row] = await runQuery(database, describeQuery(name))
+  async describe(database, name, forAnyRole = false) {
+    const [row] = await runQuery(database, describeQuery(name, forAnyRole))
     if (row === undefined) return null
     const table = JSON.parse(String(row['facts'])) as TableDescription
     const { identity, version, descendants, columns, keys, checks, indexes, foreignKeys, cascades, deferred, sideEffects } = table
@@ -274,6 +281,7 @@ export const tableCatalog: TableCatalog = {
       needsFallback: table.needsFallback,
       needsOrder: table.needsOrder,
       hasRowSecurity: table.hasRowSecurity,
+      bypassesRowSecurity: table.bypassesRowSecurity,
       hidesRows: table.hidesRows,
       readsOtherRows: table.readsOtherRows,
       columns: columnSchemasOf(
@@ -323,7 +331,8 @@ export const tableCatalog: TableCatalog = {
   // the server, which prevents the commit.
   verify(database, tables) {
     const conditions = tables.map(
-      ({ name, identity, version }) => `${oidOf(name)} = ${identity}::oid and ${hasVersionSql(identity, version)}`,
+      ({ name, identity, version, bypassesRowSecurity }) =>
+        `${oidOf(name)} = ${identity}::oid and ${hasVersionSql(identity, version)}${bypassesRowSecurity ? ` and not row_security_active(${identity}::oid)` : ''}`,
     )
     return runQuery(
       database,

@@ -68,11 +68,11 @@ const fullVersion = (oid: string): string => `concat_ws(' ', ${extendedVersion(o
   ${rowVersions('pg_auth_members', `roleid = (select relowner from pg_class where oid = ${oid})`)})`
 
 /**
- * Builds the version of the table whose `pg_class` row is `t`. Most tables need only the cheapest version. Each version
- * also changes when the table starts to need a longer one.
+ * Builds the version of the table whose `pg_class` row is `t`, and whose policies count if `has_policies` is true. Most
+ * tables need only the cheapest version. Each version also changes when the table starts to need a longer one.
  */
 export const versionSql = `case
-  when t.relrowsecurity or cardinality(${domainsOf('t.oid')} || ${ownFunctionsOf(expressionsOf('t.oid'))}) > 0 then ${fullVersion('t.oid')}
+  when has_policies or cardinality(${domainsOf('t.oid')} || ${ownFunctionsOf(expressionsOf('t.oid'))}) > 0 then ${fullVersion('t.oid')}
   when t.relhassubclass or exists (select from pg_enum where ${enumsOf('t.oid')}) then ${extendedVersion('t.oid')}
   else ${ownVersion('t.oid')} end`
 
