@@ -271,6 +271,11 @@ const cases: Record<Engine, Record<string, CatalogCase>> = {
       steps: [write('a', 'delete', 1), write('a', 'delete', 2)],
       outcomes: ['violation', null],
     },
+    'a padded foreign key to a text column': {
+      statements: ['create table a (id text primary key)', 'create table b (id integer primary key, n char(3) references a)'],
+      steps: [write('a', 'insert', { id: 'y' }), write('b', 'insert', { id: 1, n: 'x' }), write('a', 'insert', { id: 'x' })],
+      outcomes: [null, 'violation', null],
+    },
     'a unique index of a partition': {
       statements: [...partitioned, 'create unique index on part (n)'],
       staysBatched: true,

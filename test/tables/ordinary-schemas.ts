@@ -2,14 +2,16 @@
 import { describe, expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
 import { accept, table } from '../../src/index.ts'
+import { explainFallback } from '../../src/owner/costs/cost-diagnostics.ts'
 import { collectEvents } from '../support/apps.ts'
+import { textOf } from './scenario.ts'
 import { asOwnRole, type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 
 /** Starts an app that declares the named tables with the key `id`. Its `batch` returns the outcomes and the reasons of the fallbacks. */
-async function start(engine: Engine, statements: readonly string[], names: readonly string[], mapUrl?: typeof asOwnRole) {
+async function start(engine: Engine, statements: readonly string[], declared: readonly string[], mapUrl?: typeof asOwnRole) {
   const { handle, runExternal } = await openDatabase(engine, 'create table if not exists unused (n integer)', 'shop', mapUrl)
   for (const statement of statements) await runExternal(statement)
-  const shop = await startSteps(Object.fromEntries(names.map((name) => [name, table<Row>(handle, name).key('id')])), {
+  const shop = await startSteps(Object.fromEntries(declared.map((name) => [name, table<Row>(handle, name).key('id')])), {
     constraints: { '*': 'violation' },
   })
   const events = collectEvents('headrace:costs')
@@ -101,6 +103,15 @@ export function describeOrdinarySchemas(engine: Engine): void {
       for (const [step, code] of cascading) expect(await batch(step, readCode)).toEqual({ outcomes: [null, code], reasons: ['cascade'] })
     })
 
+    if (engine === 'mariadb')
+      it('names the undeclared parent through which a write may cascade', async () => {
+        const { batch } = await start(engine, auction, ['lot', 'bid'])
+        const events = collectEvents('headrace:costs')
+        await batch(({ lot }) => lot.update(1, { leader: 2 }), readCode)
+        const [fallback] = events.flatMap(({ costs }) => costs.flatMap(({ fallbacks }) => fallbacks))
+        expect(fallback && explainFallback(fallback).remedy).toMatch(/^Add '\w+\.person' to/)
+      })
+
     it('is noticed when it is added while the app runs', async () => {
       const { batch, runExternal } = await start(engine, auction, ['person', 'bid'])
       await batch(readCode)
@@ -113,7 +124,72 @@ export function describeOrdinarySchemas(engine: Engine): void {
     })
   })
 
+  describeKeyRemedies(engine)
   if (engine === 'postgres') describeBypass()
+}
+
+const uuids = ['a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11', '01234567-1234-7123-8123-123456789012']
+const names = ['Zoë', 'zoë']
+const binaries = [Buffer.alloc(16, 1), Buffer.alloc(16, 0xff)]
+const integers = { integer: [1, -2], bigint: [2n ** 60n, '7'] }
+
+/** The column types that the manual recommends for keys, each with two different keys. */
+const keyTypes: Record<Engine, Record<string, readonly unknown[]>> = {
+  sqlite: {
+    ...integers,
+    uuid: uuids,
+    'char(36)': uuids,
+    text: names,
+    'varchar(9) collate binary': names,
+    blob: binaries,
+    'binary(16)': binaries,
+  },
+  postgres: {
+    ...integers,
+    uuid: uuids,
+    'char(36)': uuids,
+    text: names,
+    'varchar(9) collate "C"': names,
+    'char(5)': names,
+    bytea: binaries,
+  },
+  mariadb: {
+    ...integers,
+    'bigint unsigned': [1, 2n ** 63n],
+    // MySQL has no type for uuids.
+    '/*M! uuid */ /*!80000 char(36) */': uuids,
+    'char(36)': uuids,
+    'char(36) character set ascii collate ascii_bin': uuids,
+    'varchar(9) collate utf8mb4_bin': names,
+    'char(5) collate utf8mb4_bin': names,
+    'varchar(9) collate `binary`': names,
+    'binary(16)': binaries,
+  },
+}
+
+function describeKeyRemedies(engine: Engine): void {
+  it('needs no fallback for the recommended types of keys, nor for a second unique column that is read with find', async () => {
+    const types = Object.entries(keyTypes[engine]).map(([type, keys], index) => ({ name: `t${index}`, type, keys }))
+    const { batch, alone } = await start(
+      engine,
+      types.map(({ name, type }) => `create table ${name} (id ${type} not null primary key, other ${type} unique, n integer)`),
+      types.map(({ name }) => name),
+    )
+    for (const { name, type, keys } of types) {
+      const [id, other] = keys
+      const read: Step = async ({ [name]: rows }) =>
+        accept(textOf(await Promise.all([rows.get(id), rows.get(other), rows.find({ other })])))
+      const writes: Step[] = [
+        ({ [name]: rows }) => rows.insert({ id, other, n: 1 }),
+        ({ [name]: rows }) => rows.upsert({ id: other, other: id, n: 2 }),
+        ({ [name]: rows }) => rows.add(id, { n: 1 }),
+        ({ [name]: rows }) => void [rows.delete(id), rows.delete(other)],
+      ]
+      const steps = writes.flatMap((write) => [write, read])
+      const expected = await alone(...steps)
+      expect.soft(await batch(...steps), type).toEqual({ outcomes: expected, reasons: [] })
+    }
+  })
 }
 
 /** Returns a statement in which `%1$I` is the app's account, and `%2$I` is another role. */

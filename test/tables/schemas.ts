@@ -333,6 +333,24 @@ export const schemas = {
       bid: { key: ['id'], values: { id: ids, lot: [...ids, null], code: [1, 2, null], n: [...small, null] }, amounts: counted },
     },
   }),
+
+  'uuids and padded keys': (engine) => {
+    const of = byEngine(engine)
+    const type = of('uuid', 'uuid', '/*M! uuid */ /*!80000 char(36) */')
+    const uuids = [`${uuid}1`, `${uuid}1`.toUpperCase(), `${uuid}2`, `${uuid}2`.replaceAll('-', ''), '01234567-1234-8123-8023-123456789012']
+    const codes = ['a', 'a ', 'A', 'ä😀', '', 12, '12', '1e1', bytes(97)]
+    return {
+      statements: [
+        `create table token (id ${type} primary key not null, n integer default 0, owner ${type})`,
+        `create table code (id ${of('uuid', 'char(3)', 'varbinary(6)')} primary key not null, n integer default 0,
+          next ${of('binary(2)', "char(2) default 'x'", 'binary(2)')})`,
+      ],
+      tables: {
+        token: { key: ['id'], values: { id: uuids, n: small, owner: uuids }, amounts: counted },
+        code: { key: ['id'], values: { id: codes, n: small, next: codes }, amounts: counted },
+      },
+    }
+  },
 } satisfies Record<string, (engine: Engine) => Schema>
 
 export type SchemaName = keyof typeof schemas

@@ -101,19 +101,25 @@ export function explainFallback({ reason, table, detail }: Fallback): Advice {
       return { explanation: `${readAgain} that table ${detail}.`, remedy }
     }
     case 'cascade':
+      if (detail !== null)
+        return {
+          explanation: `Its rows are read again after a delete or a change of an indexed column in '${table}', because that write may cascade through '${detail}', whose foreign keys are unknown.`,
+          remedy: `Add '${detail}' to the command's \`tables\`, with the option \`readOnly\`.`,
+        }
       return {
         explanation: `Its rows are read again after each delete or change of a referenced column in '${table}', because a foreign key may carry that write on to other rows.`,
         remedy: 'Remove the CASCADE, SET NULL or SET DEFAULT action from the foreign key, and change the dependent rows in the handler.',
       }
     case 'two-keys':
       return {
-        explanation: `${readAgain} that table is declared with different keys.`,
-        remedy: 'Declare the table with one key, and use find() to look up rows by other columns.',
+        explanation: `${readAgain} that table is declared with different keys or names, together with its partition, or both with and without \`readOnly\` under row-level security.`,
+        remedy: 'Declare the table once, and use find() to look up rows by other columns.',
       }
     case 'key-comparison':
       return {
         explanation: `${readAgain} only the database can compare the values that identify those rows.`,
-        remedy: 'Look up rows by integers, UUIDs, or text with a binary collation, and give every new row its key.',
+        remedy:
+          'Look up rows by a column of integers, UUIDs, bytes, or text with a binary collation. Pass values of that type, without trailing spaces, and give every new row its key.',
       }
     case 'unknown-value':
       return {

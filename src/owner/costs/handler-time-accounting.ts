@@ -21,7 +21,8 @@ export interface Fallback {
   readonly table: string | null
   /**
    * The column involved, if the fallback's reason is 'unknown-value' or 'own-write'. For 'side-effects', the cause of
-   * the side effects (`TableSchema.sideEffects`), such as 'has triggers'. Otherwise null.
+   * the side effects (`TableSchema.sideEffects`), such as 'has triggers'. For 'cascade', an undeclared table through
+   * which the write may cascade. Otherwise null.
    */
   readonly detail: string | null
 }

@@ -2,7 +2,7 @@
 import type { Database } from '../../databases/contract.ts'
 import type { TableCatalog, TableSchema } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
-import type { Change } from './cascades.ts'
+import type { RelatedChange } from './cascades.ts'
 import type { InsertTimes } from './insert-times.ts'
 
 export interface BoundTable {
@@ -32,8 +32,8 @@ export interface BoundTable {
    * resulting fallback. Null if there are no such side effects.
    */
   anyWriteFallback: Fallback | null
-  /** Returns true if the change needs a fallback, because it cascades. */
-  cascades: (change: Change) => boolean
+  /** Returns the fallback that the change needs if it cascades, or null. */
+  cascadeFallback: (change: RelatedChange) => Fallback | null
   /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
   readonly links: ForeignKeyLink[]
   /** The columns whose default advances a sequence that another of these tables uses too. */

@@ -12,7 +12,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
-import { cascadesFrom, cascadesInto } from './cascades.ts'
+import { cascadeFrom, cascadeInto } from './cascades.ts'
 import { idColumnOf } from './id-column.ts'
 import type { InsertTimes } from './insert-times.ts'
 import { markIfSpanning, preparedWaitOf } from './locks-across-databases.ts'
@@ -164,7 +164,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
           table.anyWriteFallback ??= { reason: 'two-keys', table: name, detail: null }
         if (withPolicy !== undefined)
           table.anyWriteFallback ??= { reason: 'side-effects', table: withPolicy.schema.name, detail: 'has a policy that reads other rows' }
-        if (table.catalog.hidesChildTables === true) table.cascades = (change) => cascadesInto(schemas, table.schema, change)
+        if (table.catalog.hidesChildTables === true) table.cascadeFallback = (change) => cascadeInto(schemas, table.schema, change)
         tables.push(table)
         for (const { declared } of same) bound.set(declared, table)
       }
@@ -209,7 +209,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
     spansDatabases: false,
     computed,
     anyWriteFallback,
-    cascades: (change) => cascadesFrom(schema, change),
+    cascadeFallback: (change) => cascadeFrom(schema, change),
     links: [],
     sharedSequenceColumns: [],
     idSource: null,

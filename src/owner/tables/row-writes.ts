@@ -100,9 +100,7 @@ function newShape(
   const setByTriggers = table.computed.map((name) => schema.columns.get(name) as ColumnSchema).filter(({ isComputed }) => !isComputed)
   const changed = method === 'insert' ? [] : [...set, ...added, ...setByTriggers]
   const isRelated = method === 'delete' || changed.some((column) => column.isRelated || column.isIndexed)
-  const cascades = isRelated && table.cascades(method === 'delete' ? method : changed)
-  const sideEffectFallback: Fallback | null =
-    table.anyWriteFallback ?? (cascades ? { reason: 'cascade', table: schema.name, detail: null } : null)
+  const sideEffectFallback = table.anyWriteFallback ?? (isRelated ? table.cascadeFallback(method === 'delete' ? method : changed) : null)
   const isMergeable =
     method !== 'insert' &&
     !isRelated &&

@@ -229,7 +229,8 @@ export function parentKeyOf({ child, columns, parentColumns }: ForeignKeyLink, {
     const value = values[name]
     const stored = column === undefined ? unknown : value === undefined ? column.defaultValue : column.store(value)
     if (stored === null) return null
-    key[parentColumns[index] ?? ''] = stored
+    // The spaces that fill up a `char(n)` column do not count in its parent's `text` column.
+    key[parentColumns[index] ?? ''] = typeof stored === 'string' && stored.endsWith(' ') ? unknown : stored
   }
   return key
 }

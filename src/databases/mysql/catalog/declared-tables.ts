@@ -3,6 +3,7 @@
  * keys that reference a table stay unknown. A search would open every table of the server, and still miss the tables
  * that the account may not see.
  */
+import { isStorable } from '../../../std/text/storable-text.ts'
 import type { Row } from '../../contract.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import { runQuery, columnSchemasOf, readsLastId, tableChangedError } from '../../sql/table-schema.ts'
@@ -233,7 +234,12 @@ function valueTypeOf(column: Row, isMariadb: boolean): ValueType {
       return printedJson(undefined, jsonDigitsMax)
     case 'binary':
     case 'varbinary':
-      return { ...types.bytes(name === 'binary' ? length : 0, length), rank: (value) => (isSortedWhole(value) ? bytesRank(value) : null) }
+      return {
+        ...types.withConversion(types.bytes(name === 'binary' ? length : 0, length), textAsBytes),
+        rank: (value) => (isSortedWhole(value) ? bytesRank(value) : null),
+      }
+    case 'uuid':
+      return mariadbUuid
     case 'enum':
       return /^('[\w-]+',?)+$/.test(details) ? types.oneOf(details.replaceAll("'", '').split(',')) : types.opaque
     case 'date':
@@ -245,6 +251,14 @@ function valueTypeOf(column: Row, isMariadb: boolean): ValueType {
     default:
       return types.opaque
   }
+}
+
+const textAsBytes = (value: NonNull): NonNull => (typeof value === 'string' && isStorable(value) ? new TextEncoder().encode(value) : value)
+
+/** MariaDB refuses some uuids whose version is 8 or higher. */
+const mariadbUuid: ValueType = {
+  store: (value) => (typeof value === 'string' && /^.{14}[0-7]/.test(value) ? types.uuid.store(value) : unknown),
+  fold: types.uuid.fold,
 }
 
 function textTypeOf(column: Row, lengthMax: number): ValueType {

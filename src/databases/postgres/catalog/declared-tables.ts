@@ -397,6 +397,19 @@ const timestampMsMax = Date.UTC(10_000, 0, 1)
  */
 const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
 
+/** The type `char(length)`, which fills each value up with spaces. */
+function paddedText(length: number): ValueType {
+  const { store, fold } = types.text(length)
+  const pad = (text: string): string => text + ' '.repeat(length - [...text].length)
+  return {
+    store(value) {
+      const stored = store(value)
+      return stored === unknown ? unknown : pad(stored as string)
+    },
+    fold,
+  }
+}
+
 type TypeFacts = Pick<TableDescription['columns'][number], 'type' | 'labels' | 'isExact' | 'isBinary' | 'indexColumnsMax'>
 
 /** Returns the functions that predict how a column stores and compares values. `type` includes the length or the precision. */
@@ -431,6 +444,8 @@ export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax }
     case 'text':
     case 'character varying':
       return { ...types.text(Math.min(first ?? lengthMax, lengthMax), fold), ...(isBinary === true && { rank: codePointRank }) }
+    case 'character':
+      return first !== undefined && first <= lengthMax && isExact ? paddedText(first) : types.opaque
     case 'citext':
       return types.text(lengthMax, fold ?? foldCase)
     case 'uuid':

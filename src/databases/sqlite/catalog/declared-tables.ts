@@ -195,16 +195,16 @@ function valueTypeOf(type: string, collation: string | undefined, isUtf8: boolea
   const textRank = collation === 'binary' && isUtf8 ? codePointRank : () => null
   // A column with numeric affinity also holds doubles, and text that is no number, such as a date. Text is sorted after numbers.
   const rank = (value: NonNull): Rank | null =>
-    typeof value === 'string' && /^(\d{4}-|[^\s\d.+-])/.test(value) ? textRank(value) : (doubleRank(value) ?? int64Rank(value))
+    typeof value === 'string' && /^(\d{4}-|\w{8}-\w{4}-|[^\s\d.+-])/.test(value) ? textRank(value) : (doubleRank(value) ?? int64Rank(value))
   const withSqliteConversion = (stored: ValueType): ValueType =>
     types.withConversion(stored, (value) => (isDate(value) ? value.toISOString() : types.booleanAsNumber(value)))
   const integerType = withSqliteConversion({ ...types.signedInteger(64), rank })
   if (/int/i.test(type)) return integerType
   const textType = types.text(lengthMax, folds.get(collation) ?? (() => null))
   if (/char|clob|text/i.test(type)) return withSqliteConversion({ ...textType, rank: textRank })
-  if (/blob|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
+  if (/blob|binary|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
   if (/real|floa|doub/i.test(type)) return types.double
-  if (/date|time|json/i.test(type)) return withSqliteConversion({ ...textOrInteger(textType), rank })
+  if (/date|time|json|[gu]uid/i.test(type)) return withSqliteConversion({ ...textOrInteger(textType), rank })
   // Do not predict sums for decimal columns. SQLite stores a fractional decimal as a double, so every addition is rounded.
   return /dec|num|money/i.test(type) ? { store: integerType.store, fold: integerType.fold, rank } : integerType
 }
