@@ -5,6 +5,7 @@
  * The types follow the version of Drizzle that the user has installed. A type that is valid in only one version has a
  * `@ts-ignore` in a doc comment, which is the only kind of comment that reaches the declaration file.
  */
+// biome-ignore-all lint/suspicious/noTsIgnore: whether such a type is an error depends on the user's version of Drizzle.
 import { DefaultLogger, type DrizzleConfig, is, NoopLogger, type Table } from 'drizzle-orm'
 import { MySqlTable } from 'drizzle-orm/mysql-core'
 import type { MySql2Database } from 'drizzle-orm/mysql2'
@@ -72,7 +73,10 @@ type Sqlite1<Relations> = import('drizzle-orm/sqlite-core').SQLiteAsyncDatabase<
 /** @ts-ignore Only in Drizzle 1.0. */
 type Client1<R> = ByEngine<R[keyof R]['table'], NodePgDatabase<R>, MySql2Database<R>, Sqlite1<R>>
 /** @ts-ignore Only in Drizzle 1.0. */
-type Defined<Schema> = import('drizzle-orm').ExtractTablesWithRelations<{}, import('drizzle-orm').ExtractTablesFromSchema<Schema>>
+type Defined<Schema> = import('drizzle-orm').ExtractTablesWithRelations<
+  Record<never, never>,
+  import('drizzle-orm').ExtractTablesFromSchema<Schema>
+>
 type RelationsOf<Schema> = Has<Schema[keyof Schema], Table> extends true ? Defined<Schema> : Schema
 
 /** The type of the Drizzle client for a schema, or for the relations of Drizzle 1.0. */
