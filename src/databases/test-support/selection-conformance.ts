@@ -155,7 +155,36 @@ export function selectionConformance(engine: Engine): void {
       await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 12, all: 300 }) })
     })
 
-    it.each(['', 'indexed'])('compare values exactly, also if they are finer than their %s column', async (indexed) => {
+    it.skipIf(engine === 'sqlite')('never return a locked list that did not exist, whatever changes while they wait', async () => {
+      const { committed, runExternal, rowsOf } = await openShop(
+        engine,
+        'create table if not exists bid (id integer primary key, amount int not null); create index by_amount on bid (amount)',
+      )
+      const waiting =
+        engine === 'postgres'
+          ? 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
+          : "select 1 from information_schema.processlist where db = database() and info like 'select t.*%' and time_ms > 20"
+      const changes = [
+        ['update bid set amount = 99 where id = 2', 'select 1'],
+        ['update bid set amount = 99 where id = 2', 'update bid set amount = 5 where id = 3'],
+        ['delete from bid where id = 2', 'insert into bid values (2, 5)'],
+      ]
+      for (const [before = '', meanwhile = ''] of changes) {
+        for (const sql of ['delete from bid', 'insert into bid values (1, 10), (2, 20), (3, 30), (4, 40)', 'begin']) await runExternal(sql)
+        await runExternal(before)
+        const selections = [2, 1].map((limit) => selectionOf([where('amount', '>', 0)], ['amount', 'id'], limit))
+        const read = committed((shop) => selectEach(shop, 'bid', selections, { lock: true, rowKey: ['id'] })).then(
+          ([rows = []]) => idsOf(rows),
+          (error: { code: string }) => error.code,
+        )
+        await expect.poll(() => rowsOf(waiting), { timeout: 10_000 }).toHaveLength(1)
+        for (const sql of [meanwhile, 'commit']) await runExternal(sql)
+        const current = (await rowsOf('select id from bid order by amount limit 2')).flat()
+        expect(await read).toEqual(engine === 'postgres' ? 'row-locked' : current)
+      }
+    })
+
+    it.each(['', 'indexed '])('compare values exactly, also if they are finer than their %scolumn', async (indexed) => {
       const time = { sqlite: 'text', postgres: 'timestamptz(0)', mariadb: 'timestamp null' }[engine]
       const columns = ['n', 'price', 'code', 'made', 'day', 'big']
       const { committed } = await openShop(
