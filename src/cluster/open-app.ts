@@ -7,6 +7,7 @@ import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { LastBatchStore, NodeIdentity } from '../home/cluster-contract.ts'
 import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
+import { createIndexAdvisor } from '../owner/costs/index-advice.ts'
 import { openReaders } from '../home/open-query-readers.ts'
 import { componentOperations } from '../link/component-attention.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
@@ -120,10 +121,20 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     services: baseServices,
     ...ownerOptions
   } = options
+  let opened: QueryLoader | undefined
   const openLoader = async (): Promise<QueryLoader> => {
     if (checksTables) await checkTables(options)
-    return trackCachedLoads(definition, await open())
+    opened = await open()
+    return trackCachedLoads(definition, opened)
   }
+  const { commands, databases } = definition
+  const commandIndexFindings = createIndexAdvisor({
+    kind: 'Command',
+    handlers: commands,
+    databases,
+    open: () => openReaders({ dataDir: options.dataDir, databases, statementTimeoutMs: definition.options.statementTimeoutMs }),
+  })
+  const findMissingIndexes = async () => (await Promise.all([commandIndexFindings(), opened?.indexFindings?.() ?? []])).flat()
   const services = { ...baseServices, ...componentOperations(), databases: databasesOperation(definition.databases) }
   const authenticator = new Authenticator(identify, definition.options)
   const { nodeName = nodeIdentity.name, linkHost, linkPort } = definition.options
@@ -133,6 +144,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
       ...ownerOptions,
       definition,
       authenticator,
+      findMissingIndexes,
       hasOtherNodes: options.edges?.mayResend ?? false,
       openHome: wrapOpenHome?.(openHome) ?? openHome,
       openQueries: async () => new Queries(definition, await openLoader()),
@@ -151,6 +163,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     ...ownerOptions,
     definition,
     authenticator,
+    findMissingIndexes,
     services,
     name: nodeName,
     home,

@@ -183,6 +183,21 @@ export interface TableSchema {
   readonly marksChanges?: boolean
 }
 
+/** The indexes of a table, and the SQL that is needed to add another one. */
+export interface TableIndexes {
+  readonly indexes: readonly {
+    /** An expression has an empty name. */
+    readonly columns: readonly string[]
+    readonly isUnique: boolean
+    /** The descending columns. Set if the engine sorts all rows unless an index has the whole order, or its reverse. */
+    readonly descending?: readonly string[]
+  }[]
+  /** The quoted name of the table. */
+  readonly table: string
+  /** Returns a column as CREATE INDEX needs it. */
+  sqlOf(column: string): string
+}
+
 export interface TableCatalog {
   /**
    * True if the catalog cannot tell which foreign keys reference a table. Any index may then be referenced, and any
@@ -205,6 +220,8 @@ export interface TableCatalog {
    * stands for all tables. Rejects with 'row-locked' after the timeout for locks. An engine may leave the wait to its locks.
    */
   awaitPrepared?(database: ReadDatabase, tables: readonly TableSchema[] | null): Promise<unknown>
+  /** Resolves with null for a view, or for any other table whose own indexes do not show how it is read. */
+  indexesOf?(database: ReadDatabase, name: string): Promise<TableIndexes | null>
   /** Reads the schema of a table. Resolves with null if the table does not exist. For `forAnyRole`, see `bypassesRowSecurity`. */
   describe(database: ReadDatabase, name: string, forAnyRole?: boolean): Promise<TableSchema | null>
   /**

@@ -51,6 +51,7 @@ const checkOrder = [
   'dead-messages',
   'parked-sagas',
   'commands',
+  'missing-index',
   'slow-command',
   'tenants',
   'skew',

@@ -468,6 +468,8 @@ export const isRequest = (name: string): name is RequestName => Object.hasOwn(re
 export interface QueryLoader {
   /** Runs the query and returns its result as JSON text. Throws 'query-timeout' or 'query-failed'. */
   load(message: QueryMessage, timeoutMs: number): Promise<string>
+  /** Returns the doctor's findings about the indexes that queries lack. Never rejects. */
+  indexFindings?(): Promise<Finding[]>
 }
 
 /** Information for a new owner process about how the previous owner process of this node terminated. */

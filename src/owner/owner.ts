@@ -70,7 +70,7 @@ import { TenantCounts } from './admission/tenant-command-counts.ts'
 import { Redrives } from './backlog/redrives.ts'
 import { reportRefusal } from './diagnostics.ts'
 import { ProblemLog } from './health/problem-log.ts'
-import { HealthChecks } from './health/health-checks.ts'
+import { type HealthCheckSources, HealthChecks } from './health/health-checks.ts'
 import { oldestUnparkedMs, ownerHealthMetrics, storageFaultOf } from './health/health-metrics.ts'
 import type { Backlog } from './backlog/backlog.ts'
 
@@ -99,6 +99,7 @@ export interface OwnerDependencies {
   readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
   readonly authenticator: Authenticator
   readonly services: Partial<Services>
+  readonly findMissingIndexes?: HealthCheckSources['findMissingIndexes']
   /** The clock that provides the acceptance time of commands, and the due time of follow-ups. Tests of apps can replace it. Default: `Date.now`. */
   readonly now?: (() => number) | undefined
   /**
@@ -211,6 +212,7 @@ export class Owner implements Link {
       homeName: definition.home,
       commands: definition.commands,
       costHistory,
+      findMissingIndexes: dependencies.findMissingIndexes,
       home,
       backlog,
       stalls,

@@ -72,7 +72,10 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     openLoader: async (partition) =>
       partition === undefined
         ? readers.reader
-        : { load: (message, timeoutMs) => readers.reader.load({ ...message, partition }, timeoutMs) },
+        : {
+            load: (message, timeoutMs) => readers.reader.load({ ...message, partition }, timeoutMs),
+            indexFindings: () => readers.reader.indexFindings(),
+          },
     identify: (headers) => readers.authenticator.identify(headers, definition.options.queryTimeoutMs),
     services: {
       metrics: async () => joinMetrics(await Promise.all([ownMetrics(), ...roles.map((role) => readers[role].metrics())])),

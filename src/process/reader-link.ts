@@ -1,10 +1,11 @@
 /**
  * The owner's link to the reader process or to the authenticator process. It works like the link from an edge to the
- * owner, but carries only queries, `identify` checks and metrics.
+ * owner, but carries only queries, `identify` checks, metrics and advice on indexes.
  */
 import { connect } from 'node:net'
 import type { QueryLoader, QueryMessage, Sender } from '../link/contract.ts'
 import { LinkClient } from '../link/client.ts'
+import { type Finding, runProbe } from '../link/doctor-report-contract.ts'
 import { ioTimeout } from '../std/async/io-timeout.ts'
 import type { ErrorCode } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -27,6 +28,8 @@ const requestAttemptsMax = { ask: 2, identify: 2 }
 
 /** The maximum time that a scrape waits for the reader's metrics, in milliseconds. A query may be blocking the reader's event loop. */
 const metricsWaitMsMax = 400
+
+const findingsWaitMsMax = 2_000
 
 /** The error codes with which an `identify` check can fail. These errors are passed on unchanged. */
 const identifyErrorCodes: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'caller-refused', 'identify-failed'])
@@ -84,6 +87,11 @@ export class ReaderLink implements QueryLoader {
         return metrics
       })
     return withTimeout(this.#pendingMetrics, metricsWaitMsMax, () => this.#lastMetrics)
+  }
+
+  async indexFindings(): Promise<Finding[]> {
+    const result = await runProbe(async () => this.#client?.operations.troubles?.(), findingsWaitMsMax)
+    return 'answer' in result ? (result.answer ?? []) : []
   }
 
   #link(): LinkClient {

@@ -6,7 +6,8 @@ import { identifyCaller, type IdentifyOptions, identityRule } from '../app/ident
 import type { Definition } from '../app/definition.ts'
 import type { Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open-query-readers.ts'
-import type { Link } from '../link/contract.ts'
+import type { Link, QueryLoader } from '../link/contract.ts'
+import type { Finding } from '../link/doctor-report-contract.ts'
 import { LinkServer } from '../link/server.ts'
 import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { locationOf } from '../partitions/partition-definition.ts'
@@ -40,6 +41,12 @@ export async function openReader({
   // Open the databases on the first query. The owner creates the database files of a new app, and every query comes through the
   // owner, so the files exist by then.
   const openings = new Map<number | undefined, Promise<Readers>>()
+  const loaders = new Map<Readers, QueryLoader>()
+  const loaderOf = (readers: Readers): QueryLoader => {
+    const loader = loaders.get(readers) ?? createQueryLoader(definition, readers)
+    loaders.set(readers, loader)
+    return loader
+  }
   const open = (partition: number | undefined): Promise<Readers> => {
     const opening =
       openings.get(partition) ??
@@ -76,7 +83,7 @@ export async function openReader({
   }
   const ask: Link['ask'] = async (message) => {
     const timeoutMs = queries.get(message.query)?.definition.timeoutMs ?? options.queryTimeoutMs
-    return withHeartbeat(timeoutMs, async () => createQueryLoader(definition, await open(message.partition)).load(message, timeoutMs))
+    return withHeartbeat(timeoutMs, async () => loaderOf(await open(message.partition)).load(message, timeoutMs))
   }
   const identify: Link['identify'] = (headers) =>
     withHeartbeat(options.queryTimeoutMs, () => identifyCaller(definition.identify as IdentifyOptions, options.queryTimeoutMs, headers))
@@ -89,8 +96,10 @@ export async function openReader({
     dataDir,
     recovered: { waiting: 0, redone: 0 },
   })
+  // All partitions have the same tables.
+  const troubles = async (): Promise<Finding[]> => [...loaders.values()][0]?.indexFindings?.() ?? []
   // The cast is safe because the owner calls no other method of this link.
-  const link = { describe, ask, identify, operations: { metrics } } as Link
+  const link = { describe, ask, identify, operations: { metrics, troubles } } as Link
   const server = await LinkServer.open(link, { at: { path } })
   const lifetime = new Lifetime()
   lifetime.every(heartbeatMs, 'busy', sendHeartbeat)

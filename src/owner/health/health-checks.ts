@@ -49,6 +49,8 @@ export interface HealthCheckSources {
   readonly homeName: string | null
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly costHistory: CostHistory
+  /** Never rejects. */
+  readonly findMissingIndexes?: (() => Promise<Finding[]>) | undefined
   readonly home: Home
   readonly backlog: Pick<Backlog, 'blocked'>
   readonly stalls: Stalls
@@ -79,12 +81,13 @@ export class HealthChecks {
   async findings(): Promise<Finding[]> {
     const { home, tenants, relay, commands, costHistory } = this.#sources
     const deadLetters = readDeadLetters(home)
+    const missingIndexes = this.#sources.findMissingIndexes?.() ?? []
     const found = (await Promise.all(this.detect(() => deadLetters).map(async ({ explain }) => explain()))).flat()
     const lacks = (...checks: string[]): boolean => found.every(({ check }) => !checks.includes(check))
     if (lacks('home', 'disk', 'in-doubt')) found.push(finding('home', 'ok', 'No batch is waiting for home.'))
     if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
     if (lacks('tenants')) found.push(tenantsFinding(tenants.read(namedMax)))
-    found.push(...costFindings(costHistory.read(), commands), this.#sources.capacity.sustainableRateFinding)
+    found.push(...(await missingIndexes), ...costFindings(costHistory.read(), commands), this.#sources.capacity.sustainableRateFinding)
     const read = await deadLetters
     return [...found, ...eventFindings(relay.held, 'answer' in read ? read.answer.events : null), ...deadLetterFindings(read)]
   }

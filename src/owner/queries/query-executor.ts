@@ -8,12 +8,19 @@ import type { QueryLoader } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
+import { createIndexAdvisor } from '../costs/index-advice.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
 import { ArgumentSource, type LoadArguments } from './load-arguments.ts'
 import { isCalledByRankedRun, RunRank } from './run-ranks.ts'
 
-export function createQueryLoader({ queries }: Definition, readers: Readers): QueryLoader {
+export function createQueryLoader({ queries, databases }: Definition, readers: Readers): QueryLoader {
   return {
+    indexFindings: createIndexAdvisor({
+      kind: 'Query',
+      handlers: queries,
+      databases,
+      open: async () => ({ database: (name) => readers.database(name), close: async () => {} }),
+    }),
     async load(message, timeoutMs) {
       const { query: name, tenant, silences = 0 } = message
       readers.observeTimeouts(silences)
@@ -33,7 +40,7 @@ export function createQueryLoader({ queries }: Definition, readers: Readers): Qu
       let rank = isCalledByRankedRun() ? new RunRank(readers.rankPermits) : null
       const loadOnce = ({ value, caller }: LoadArguments, { database }: QueryRun): unknown => {
         const identity = key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name)
-        const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(tables, database)
+        const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(query, tables, database)
         for (const [each, handle] of Object.entries(handles)) databases[each] = database(handle.name)
         const call = (): unknown => load(value, databases as never, identity as never)
         return rank === null ? call() : rank.run(call)

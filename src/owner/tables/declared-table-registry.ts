@@ -23,6 +23,7 @@ export interface Binding {
   readonly name: string
   readonly declared: DeclaredTable
   readonly table: BoundTable
+  readonly command: AnyCommand
 }
 
 /** A row in memory, with the column values that the database is predicted to store. */
@@ -81,7 +82,7 @@ export class BoundTables {
     for (const command of commands) {
       if (bindings.has(command)) continue
       const named = Object.entries(command.options.tables ?? {})
-      const own = named.map(([name, declared]) => ({ name, declared, table: bound.get(declared) as BoundTable }))
+      const own = named.map(([name, declared]) => ({ name, declared, table: bound.get(declared) as BoundTable, command }))
       bindings.set(command, own)
       markIfSpanning(own.map(({ table }) => table))
     }

@@ -13,6 +13,7 @@ import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { describeType, typeTagOf } from '../../std/options/arguments.ts'
+import { recordRead } from '../costs/read-shapes.ts'
 import type { TableAccess } from './table-access-base-class.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './declared-table-registry.ts'
@@ -50,7 +51,7 @@ export interface TableReader<T> {
 export function tablesOf(bindings: readonly Binding[], access: TableAccess): object {
   access.snapshotCheck = SnapshotCheck.forTables(bindings)
   const handles: Record<string, TableHandle> = {}
-  for (const { name, declared, table } of bindings) handles[name] = new TableHandle(declared, table, access)
+  for (const { name, declared, table, command } of bindings) handles[name] = new TableHandle(declared, table, access, command)
   return handles
 }
 
@@ -59,13 +60,16 @@ export class ReadHandle<T> {
   readonly #schema: TableSchema | null
   readonly #table: T
   readonly #reader: TableReader<T>
+  /** The command or the query that uses this handle. */
+  readonly #handler: object
 
   /** If `schema` is null, the handle does not check column names, and the database reports unknown columns instead. */
-  constructor(declared: DeclaredTable, schema: TableSchema | null, table: T, reader: TableReader<T>) {
+  constructor(declared: DeclaredTable, schema: TableSchema | null, table: T, reader: TableReader<T>, handler: object) {
     this.#declared = declared
     this.#schema = schema
     this.#table = table
     this.#reader = reader
+    this.#handler = handler
   }
 
   get(key: unknown, ...extra: unknown[]): Promise<unknown> {
@@ -77,12 +81,12 @@ export class ReadHandle<T> {
     const [options, ...extra] = areLoopArguments(rest) ? [] : rest
     this.refuseExtra('find', extra)
     const selection = findSelection(this.#contextOf('find'), where, options)
-    return selection.limit === 0 ? Promise.resolve([]) : this.mapRows(this.#reader.find(this.#table, selection))
+    return selection.limit === 0 ? Promise.resolve([]) : this.mapRows(this.#reader.find(this.#table, this.#recorded(selection)))
   }
 
   count(where?: unknown, ...extra: unknown[]): Promise<unknown> {
     this.refuseExtra('count', extra)
-    return this.#reader.count(this.#table, countSelection(this.#contextOf('count'), where))
+    return this.#reader.count(this.#table, this.#recorded(countSelection(this.#contextOf('count'), where)))
   }
 
   protected mapRows(read: Promise<unknown>): Promise<unknown> {
@@ -154,6 +158,11 @@ export class ReadHandle<T> {
     return new HeadraceError('table-misused', `${call}() on the table '${this.#declared.name}' ${problem}`)
   }
 
+  #recorded(selection: Selection): Selection {
+    recordRead(this.#handler, this.#declared, selection)
+    return selection
+  }
+
   #contextOf(call: string): CallContext {
     return {
       key: this.keyColumns(call),
@@ -219,8 +228,8 @@ class TableHandle extends ReadHandle<BoundTable> {
   readonly #table: BoundTable
   readonly #access: TableAccess
 
-  constructor(declared: DeclaredTable, table: BoundTable, access: TableAccess) {
-    super(declared, table.schema, table, access)
+  constructor(declared: DeclaredTable, table: BoundTable, access: TableAccess, command: object) {
+    super(declared, table.schema, table, access, command)
     this.#declared = declared
     this.#table = table
     this.#access = access

@@ -51,12 +51,12 @@ const queryReader: TableReader<ReadTable> = {
 }
 
 /** Creates the read-only table handles for a query. */
-export function readHandles(tables: Tables, databaseOf: (name: string) => ReadDatabase): Record<string, unknown> {
+export function readHandles(query: object, tables: Tables, databaseOf: (name: string) => ReadDatabase): Record<string, unknown> {
   const handles = Object.entries(tables).map(([name, declared]) => {
     // A query does not read the catalog, so any `readOnly` table may be a view.
     const schema = { name: declared.name, isView: declared.options.readOnly === true }
     const table: ReadTable = { database: databaseOf(declared.database.name), schema, key: declared.keyColumns, isWritable: false }
-    return [name, new ReadHandle(declared, null, table, queryReader)]
+    return [name, new ReadHandle(declared, null, table, queryReader, query)]
   })
   return Object.fromEntries(handles)
 }

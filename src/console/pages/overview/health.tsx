@@ -42,8 +42,8 @@ export function Health() {
 function Verdict({ report: { ok, findings } }: { readonly report: Report }) {
   const isProblem = ({ level }: Finding): boolean => level !== 'ok' && level !== 'info'
   const problems = findings.filter(isProblem)
-  // Advice on a slow command is no problem yet, but it is what an operator looks for.
-  const isShown = (finding: Finding): boolean => isProblem(finding) || finding.check === 'slow-command'
+  // Advice on a slow command or an index is no problem yet, but it is what an operator looks for.
+  const isShown = (finding: Finding): boolean => isProblem(finding) || ['slow-command', 'missing-index'].includes(finding.check)
   const others = findings.filter((finding) => !isShown(finding))
   const [tone, icon] = appearances[!ok ? 'error' : problems.length > 0 ? 'warn' : 'ok']
   return (

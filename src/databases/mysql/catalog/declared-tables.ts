@@ -143,6 +143,22 @@ export const tableCatalog: TableCatalog = {
     }
   },
 
+  async indexesOf(database, name) {
+    const lines = linesOf(definitionOf(await runQuery(database, definitionQuery(name))))
+    if (!lines[0]?.startsWith('CREATE TABLE')) return null
+    const indexes = lines.flatMap((line) => {
+      const [, unique, parts] = /^(PRIMARY |UNIQUE )?KEY (?:`[^`]*`)* ?\((.*)/.exec(line) ?? []
+      if (parts === undefined) return []
+      // InnoDB ends every index with the primary key.
+      const columns = [...new Set([...namesIn(parts), ...(unique === undefined ? primaryKeyOf(lines) : [])])]
+      return { columns, isUnique: unique !== undefined, descending: columns.filter((column) => parts.includes(`${quoted(column)} DESC`)) }
+    })
+    // TEXT and BLOB can be indexed only by a prefix.
+    const isLong = (column: string): boolean =>
+      lines.some((line) => /^(`[^`]*`)+ \w*(text|blob)\b/.test(line) && namesIn(line)[0] === column)
+    return { indexes, table: quotedTable(name), sqlOf: (column) => quoted(column) + (isLong(column) ? '(100)' : '') }
+  },
+
   async verify(database, tables) {
     const [[triggers], ...definitions] = await Promise.all([
       selectAndCheckMarks(

@@ -17,7 +17,7 @@ import { type ForeignKey, type NonNull, type TableCatalog, type TableSchema, unk
 import { settingExpressionsSql, settingSourcePattern } from '../scopes/setting-statements.ts'
 import { changesSettingsSql, readHasEffectsSql, rowUsersSql } from '../scopes/trigger-summary.ts'
 import { literal } from '../methods/values.ts'
-import { quoteTableName } from '../../../std/text/sql-names.ts'
+import { quoteIdentifier, quoteTableName } from '../../../std/text/sql-names.ts'
 import { triggersVersionSql, expressionsOf, familyOf, hasVersionSql, ownFunctionsOf, policiesOf, versionSql } from './table-version.ts'
 import { isOwnTrigger } from './own-triggers.ts'
 
@@ -319,6 +319,18 @@ export const tableCatalog: TableCatalog = {
 
   isHidden: async (database, { name, identity }) =>
     (await runQuery(database, `select 1 where ${oidOf(name)} is distinct from ${identity}::oid`)).length > 0,
+
+  async indexesOf(database, name) {
+    const columns = `array(select coalesce(attname, '') from unnest((indkey::int2[])[:indnkeyatts - 1]) with ordinality k (n, place)
+      left join pg_attribute on attrelid = indrelid and attnum = n order by place)`
+    // Each partition may have indexes that its parent lacks.
+    const [row] = await runQuery(
+      database,
+      `select to_json(array(select json_build_object('columns', ${columns}, 'isUnique', indisunique) from pg_index
+        where indrelid = any(${familyOf(oidOf(name))}) and indisvalid))::text as indexes from pg_class where oid = ${oidOf(name)} and relkind in ('r', 'p', 'm')`,
+    )
+    return row === undefined ? null : { indexes: JSON.parse(String(row['indexes'])), table: quoteTableName(name), sqlOf: quoteIdentifier }
+  },
 
   async readMayWrite(database, name) {
     const relation = literal(name.slice(name.lastIndexOf('.') + 1))

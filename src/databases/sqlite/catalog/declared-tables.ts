@@ -11,7 +11,7 @@ import { clockSql, timeDefaultsOf } from './time-defaults.ts'
 import { codePointRank, doubleRank, integerRank } from '../../sql/ranks.ts'
 import * as types from '../../sql/value-types.ts'
 import type { NonNull, Rank, TableCatalog, TableSchema, ValueType } from '../../table-contract.ts'
-import { asciiLowerCase } from '../../../std/text/sql-names.ts'
+import { asciiLowerCase, quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export const tableCatalog: TableCatalog = {
   async describe(database, name) {
@@ -102,6 +102,18 @@ export const tableCatalog: TableCatalog = {
       needsOrder: sqlOf('trigger').length > 0,
       autoIncrement: isRowid && !indexes.some(({ origin }) => origin === 'pk') ? primaryKey[0] : undefined,
     }
+  },
+
+  async indexesOf(database, name) {
+    const [[table], rows] = await Promise.all([
+      database.sql`select sql from sqlite_master where type = 'table' and name = ${name} collate nocase`,
+      database.sql`select list."unique", json_group_array(coalesce(part.name, '')) as columns
+        from pragma_index_list(${name}) list, pragma_index_info(list.name) part group by list.name
+        union all select 1, json_group_array(name) from pragma_table_info(${name}) where pk having count(*) = 1`,
+    ])
+    if (!isPlainTable(String(table?.['sql']))) return null
+    const indexes = rows.map(({ columns, unique }) => ({ columns: parseList<string>(columns), isUnique: unique === 1 }))
+    return { indexes, table: quoteIdentifier(name), sqlOf: quoteIdentifier }
   },
 
   async verify(database, tables) {
