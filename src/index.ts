@@ -39,6 +39,7 @@ export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/optio
 export type { Perform, PerformContext, PerformOptions } from './app/perform.ts'
 export type { AnyQuery, Query, QueryDefinition, TableQueryDefinition } from './app/query.ts'
 export { query } from './app/query.ts'
+export type { QueryResult } from './app/query-result.ts'
 export type { Rate, Rates } from './app/rate-limits.ts'
 export type { Schedule } from './app/schedule.ts'
 export type { ColumnOptions } from './app/column-mapping.ts'
@@ -49,6 +50,7 @@ export type {
   OrderBy,
   Table,
   TableAppender,
+  TableId,
   TableKey,
   TableOptions,
   TableReader,

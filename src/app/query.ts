@@ -5,6 +5,7 @@ import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
 import { limitTable } from './options.ts'
+import type { QueryResult } from './query-result.ts'
 import { checkPartitionBy } from './routing.ts'
 import { checkTables, type TableReaders, type Tables } from './table.ts'
 
@@ -117,7 +118,7 @@ export function query<
 >(
   name: Name,
   definition: TableQueryDefinition<Schema, H, Result, CallerSchema, T>,
-): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, Result>
+): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, QueryResult<Result>>
 export function query(name: string, rawDefinition: object): AnyQuery {
   const definition = rawDefinition as QueryDefinition<StandardSchemaV1, Handles, unknown>
   checkName('query', name)

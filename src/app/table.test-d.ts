@@ -3,7 +3,7 @@ import type { Generated, Insertable, Selectable } from 'kysely'
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../entries/sqlite.ts'
-import { accept, command, query, type ReadDatabase, table } from '../index.ts'
+import { accept, command, query, type ReadDatabase, type TableWriter, table } from '../index.ts'
 
 interface Member {
   room: number
@@ -88,6 +88,15 @@ describe('tables', () => {
         posts.update('a', { likes: 1 })
         return accept([await posts.get('a'), await likes.get({ post: 'a', fan: 'b' })])
       },
+    })
+  })
+
+  it('give nextId the type of the id column', () => {
+    expectTypeOf<TableWriter<{ id: number; at: Date }, 'id' | 'at'>['nextId']>().returns.resolves.toEqualTypeOf<number>()
+    expectTypeOf<TableWriter<{ id: string; at: Date }, 'id' | 'at'>['nextId']>().returns.resolves.toEqualTypeOf<string>()
+    void (async <R extends { id: number }>(rows: TableWriter<R, 'id'>, row: R) => {
+      const id: R['id'] = await rows.nextId()
+      rows.insert({ ...row, id })
     })
   })
 

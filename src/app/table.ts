@@ -3,6 +3,7 @@ import type { DatabaseHandle, Row, RowOf, SqlValue } from '../databases/contract
 import { checkOptions } from '../std/options/arguments.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isQuotableName } from '../std/text/sql-names.ts'
+import type { Defined } from './defined-values.ts'
 import { type ColumnMapping, type ColumnOptions, mappingOf } from './column-mapping.ts'
 
 export interface TableOptions<R = Record<string, unknown>> {
@@ -72,6 +73,9 @@ export type TableKey<R, Key extends keyof R, All = Key> = Key extends unknown
     : Pick<R, All & keyof R>
   : never
 
+/** The type of an id from `nextId`, given the types of the key columns. */
+export type TableId<Keys> = [Extract<Keys, number | bigint>] extends [never] ? Exclude<Keys, Date> : Extract<Keys, number | bigint>
+
 /** Compares a column with values. A row whose column is null passes none of these comparisons. */
 export interface Comparison<Value> {
   readonly gt?: Value
@@ -125,7 +129,7 @@ export interface TableReader<R, Key extends keyof R, KeyValue = TableKey<R, Key>
 /** The methods that a command can call on a table without a key. */
 export interface TableAppender<New> {
   /** Inserts a row. Omitted columns get their defaults. */
-  insert(row: New): void
+  insert<Given = unknown, Value = never>(row: Defined<New, Given, Value>): void
 }
 
 /**
@@ -135,21 +139,24 @@ export interface TableAppender<New> {
 export interface TableWriter<R, Key extends keyof R, New = Partial<R>, Defaulted = never, KeyValue = TableKey<R, Key>>
   extends TableReader<R, Key, KeyValue>,
     TableAppender<New & Pick<R, Exclude<Key, Defaulted>>> {
-  /** Reserves an unused id for a new row. The table's key must be a single integer column. The reserved ids may have gaps. */
-  nextId(): Promise<R[Key]>
+  /** Reserves an unused value of the key's generated column, or of its only integer column. The reserved ids may have gaps. */
+  nextId(): Promise<TableId<R[Key]>>
   /** Sets columns of the row with this key. Does nothing if there is no such row. */
-  update(key: KeyValue, changes: Partial<Omit<R, Key>>): void
+  update<Given = unknown, Value = never>(key: KeyValue, changes: Defined<Partial<Omit<R, Key>>, Given, Value>): void
   /**
    * Adds amounts to columns of the row with this key. Does nothing if there is no such row. An amount given as a string
    * is treated as an exact decimal.
    */
-  add(key: KeyValue, amounts: { readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }): void
+  add<Given = unknown, Value = never>(
+    key: KeyValue,
+    amounts: Defined<{ readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }, Given, Value>,
+  ): void
   /**
    * Inserts a row, or updates the existing row with the same key. In an update, the values of the `add` columns are
    * added to the stored values, and the `insertOnly` columns are left unchanged.
    */
-  upsert(
-    row: New & Pick<R, Exclude<Key, Defaulted>>,
+  upsert<Given = unknown, Value = never>(
+    row: Defined<New & Pick<R, Exclude<Key, Defaulted>>, Given, Value>,
     options?: {
       readonly add?: readonly Exclude<keyof R, Key>[] | undefined
       readonly insertOnly?: readonly (keyof R)[] | undefined
@@ -164,7 +171,7 @@ export type TableWriters<T extends Tables> = {
   readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer New, infer Defaulted>
     ? [Key] extends [never]
       ? T[Name] extends UntypedKey
-        ? TableWriter<R, never, New, never, AnyKey<R>>
+        ? Pick<TableWriter<R, keyof R>, 'nextId'> & TableWriter<R, never, New, never, AnyKey<R>>
         : TableAppender<New>
       : TableWriter<R, Key, New, Defaulted>
     : never

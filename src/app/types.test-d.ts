@@ -19,6 +19,7 @@ import {
   query,
   type ReadDatabase,
   reject,
+  type Row,
   type Submitted,
 } from '../index.ts'
 
@@ -223,6 +224,21 @@ describe('a query', () => {
     expectTypeOf(app.query(left, { sku: 'a' })).resolves.toEqualTypeOf<{ sku: string; left: number }>()
     // @ts-expect-error the sku is missing
     void app.query(left, {})
+  })
+
+  it('has the type of its result as JSON', () => {
+    const resultOf = <Result>(result: Result) => app.query(query('a', { input: z.null(), load: () => result }), null)
+    interface Bid {
+      at: Date
+      tags: string[]
+      closedAt?: Date | null
+    }
+    type Tree = { children: Tree[] }
+    expectTypeOf(resultOf<Bid[]>([])).resolves.toEqualTypeOf<{ at: string; tags: string[]; closedAt?: string | null }[]>()
+    expectTypeOf(resultOf<number | undefined>(1)).resolves.toEqualTypeOf<number | null>()
+    expectTypeOf(resultOf<Tree>({ children: [] })).resolves.toEqualTypeOf<Tree>()
+    expectTypeOf(resultOf<Row[]>([])).resolves.toEqualTypeOf<Row[]>()
+    expectTypeOf(resultOf<unknown>(1)).resolves.toBeUnknown()
   })
 })
 
