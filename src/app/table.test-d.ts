@@ -24,6 +24,26 @@ const log = table<{ text: string }>(shop, 'log')
 const common = { input: z.object({}), key: () => 'a' }
 
 describe('tables', () => {
+  it('need a conversion for a value that no database stores, and give it the type of its property', () => {
+    type Lot = { id: string; meta: { tags: string[] } | null; cents: number }
+    // @ts-expect-error meta needs a conversion
+    table<Lot>(shop, 'lot', { casing: 'snake_case' })
+    // @ts-expect-error the default is no number
+    table<Lot>(shop, 'lot', { columns: { meta: { json: true }, cents: { default: () => '0' } } })
+    const lots = table<Lot, Partial<Lot>, 'id'>(shop, 'lot', {
+      columns: { id: { default: () => 'a' }, meta: { json: true }, cents: { toDatabase: (cents) => cents / 100 } },
+    }).key('id')
+    command('a', {
+      ...common,
+      tables: { lots },
+      async run({ tables: { lots } }) {
+        lots.insert({ meta: { tags: [] } })
+        expectTypeOf((await lots.get('a'))?.meta?.tags).toEqualTypeOf<string[] | undefined>()
+        return accept()
+      },
+    })
+  })
+
   it('give types to the rows, keys and changes in a command', () => {
     command('a', {
       ...common,

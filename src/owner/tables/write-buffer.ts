@@ -5,7 +5,7 @@
  * refuse in its original position must still be refused.
  */
 import type { Database, Row } from '../../databases/contract.ts'
-import { type Predicted, unknown } from '../../databases/table-contract.ts'
+import { type ColumnSchema, type Predicted, unknown } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
 import { historyOf, mayHideChange, type RowHistory } from './change-marks.ts'
@@ -19,6 +19,10 @@ const isBarrier = ({ keepsPlace, table }: Write['shape']): boolean => keepsPlace
 interface LastWrite {
   readonly index: number
   readonly history: RowHistory
+  /** The columns of the later `add` calls that have passed this update. See `#passUpdate`. */
+  added?: Set<ColumnSchema>
+  /** The index of the last of these calls, if it is mergeable. */
+  addIndex?: number | undefined
 }
 
 export class WriteLog {
@@ -40,11 +44,13 @@ export class WriteLog {
     const { shape, id } = write
     if (isBarrier(shape)) this.#mergeable.clear()
     const indexes = entryOf(this.#mergeable, shape.table, () => new Map<string, LastWrite>())
+    const last = id === null ? undefined : indexes.get(id)
+    if (last !== undefined && shape.method === 'add' && this.#passUpdate(write, last)) return
     if (id === null) indexes.clear()
     else if (!shape.isMergeable || !isCertain(write)) indexes.delete(id)
     else {
-      const last = indexes.get(id)
-      const earlier = last && this.#writes[last.index]
+      const isBehindAdd = last?.added !== undefined && shape.columns.some((column) => last.added?.has(column))
+      const earlier = last === undefined || isBehindAdd ? undefined : this.#writes[last.index]
       const both = earlier === undefined ? null : mergeWrites(earlier, write)
       if (last !== undefined && both !== null && !mayHideChange(both, earlier as Write, last.history)) {
         this.#writes[last.index] = both
@@ -53,6 +59,27 @@ export class WriteLog {
       indexes.set(id, { index: this.#writes.length, history: historyOf(write, before ?? null, earlier, last?.history) })
     }
     this.#writes.push(write)
+  }
+
+  /**
+   * Buffers an `add` that follows an update of other columns, so that the next update can still be merged into that update.
+   * A column with `onUpdate` makes the two kinds alternate. Returns false if the database may notice their order.
+   */
+  #passUpdate(write: Write, last: LastWrite): boolean {
+    const { table, added, isRelated, isMergeable } = write.shape
+    const { method, columns } = (this.#writes[last.index] as Write).shape
+    if (method !== 'update' || isRelated || table.schema.marksChanges === true || added.some((column) => columns.includes(column)))
+      return false
+    const mayMerge = isMergeable && isCertain(write)
+    const sum = mayMerge && last.addIndex !== undefined ? mergeWrites(this.#writes[last.addIndex] as Write, write) : null
+    if (sum !== null) this.#writes[last.addIndex as number] = sum
+    else {
+      last.added ??= new Set()
+      for (const column of added) last.added.add(column)
+      last.addIndex = mayMerge ? this.#writes.length : undefined
+      this.#writes.push(write)
+    }
+    return true
   }
 
   /**
