@@ -1,5 +1,5 @@
 /** Defines `table()`. Commands and queries declare the tables that they use, so that Headrace can batch their reads and writes. */
-import type { DatabaseHandle, Row, RowOf, SqlValue } from '../databases/contract.ts'
+import type { DatabaseHandle, ReadDatabase, Row, RowOf, SqlValue } from '../databases/contract.ts'
 import { checkOptions } from '../std/options/arguments.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isQuotableName } from '../std/text/sql-names.ts'
@@ -47,6 +47,8 @@ export interface Table<R = unknown, Key extends keyof R = never, New = Partial<R
   /** Like `keyColumns`, `triggersSet` has the database's names here. */
   readonly options: Pick<TableOptions, 'readOnly' | 'triggersSet'>
   readonly mapping?: ColumnMapping | undefined
+  /** A further check against the database. Resolves with the end of an error message about the table, or with null. */
+  readonly findProblem?: ((database: ReadDatabase) => Promise<string | null>) | undefined
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly row: R; readonly key: Key; readonly new: New; readonly defaulted?: Defaulted }
 }

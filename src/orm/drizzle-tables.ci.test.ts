@@ -183,7 +183,7 @@ for (const { engine, title, isMissing } of ormEngines) {
 }
 
 describe.skipIf(ormEngines[1]?.isMissing)('tableOf', () => {
-  it('takes the schema, the casing, a composite key, and a random uuid from Drizzle', async () => {
+  it('takes the schema, the casing, a composite key, a random uuid and a view from Drizzle', async () => {
     const sale = pg.pgSchema('sale')
     const lot = sale.table('lot', {
       lotId: pg.uuid().primaryKey().defaultRandom(),
@@ -197,19 +197,22 @@ describe.skipIf(ormEngines[1]?.isMissing)('tableOf', () => {
     const watch = sale.table('watch', { who: pg.text(), lotNumber: pg.bigint({ mode: 'bigint' }) }, (columns) => [
       pg.primaryKey({ columns: [columns.lotNumber, columns.who] }),
     ])
+    const view = sale.view('open').as((builder) => builder.select({ shortURL: lot.shortURL, closes: lot.closesAt }).from(lot))
     const log = pg.pgTable('log', { id: pg.bigserial({ mode: 'bigint' }).primaryKey(), line: pg.text() })
     const { handle, runExternal } = await open(
       'postgres',
       `create schema sale;
       create table sale.lot (lot_id uuid primary key, short_url text unique, ends timestamptz, updated_at timestamp default now());
       create table sale.watch (who text, lot_number bigint, primary key (lot_number, who));
-      create table log (id bigserial primary key, line text)`,
+      create table log (id bigserial primary key, line text);
+      create view sale.open as select short_url, ends from sale.lot`,
     )
     const options = { casing: 'snake_case' } as const
     const shop = await startSteps({
       lot: tableOf(handle, lot, options),
       byUrl: tableOf(handle, lot, { ...options, readOnly: true }).key('shortURL'),
       watch: tableOf(handle, watch, options),
+      open: tableOf(handle, view, options).key('shortURL'),
       log: tableOf(handle, log),
       lines: tableOf(handle, log, { key: false }),
     })
@@ -234,6 +237,7 @@ describe.skipIf(ormEngines[1]?.isMissing)('tableOf', () => {
       'bigint',
       null,
     ])
+    expect(await shop.batch(async ({ open }) => accept(await open.get('a')))).toEqual([{ shortURL: 'a', closes: '2026-01-01 00:00:00+00' }])
     expect(await runExternal('select line from log')).toEqual([{ line: 'a' }])
   })
 })

@@ -6,7 +6,7 @@ import { getTableConfig as postgresConfig, PgTable } from 'drizzle-orm/pg-core'
 import { getTableConfig as sqliteConfig, SQLiteTable } from 'drizzle-orm/sqlite-core'
 import type { ColumnOptions } from '../app/column-mapping.ts'
 import { type KeylessTable, type Table, type TableOptions, table, type UntypedKey } from '../app/table.ts'
-import type { DatabaseHandle, SqlValue } from '../databases/contract.ts'
+import type { DatabaseHandle, ReadDatabase, SqlValue } from '../databases/contract.ts'
 import type { OrmEngine } from '../databases/orm-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkOptions } from '../std/options/arguments.ts'
@@ -18,6 +18,8 @@ export interface TableOfOptions<R = Record<string, unknown>> extends Pick<TableO
   readonly casing?: 'snake_case' | 'camelCase' | undefined
   /** If false, the table has no key. It then supports only `insert`, which may leave a generated id to the database. */
   readonly key?: false | undefined
+  /** On MySQL, promises that your Drizzle client's sessions are in UTC, although the server's time zone is another one. */
+  readonly sessionsInUtc?: boolean | undefined
 }
 
 /** A table or a view. */
@@ -79,8 +81,8 @@ export function tableOf<T extends Source>(database: DatabaseHandle, source: T, o
 export function tableOf(database: DatabaseHandle, source: Source, options: TableOfOptions = {}): object {
   const engine = engineOf('tableOf', database)
   const { name, schema, columns, key } = describe(engine, database.name, source)
-  checkOptions(`tableOf for '${name}'`, options, ['readOnly', 'triggersSet', 'casing', 'key'])
-  const { casing, key: wantsKey, ...others } = options
+  checkOptions(`tableOf for '${name}'`, options, ['readOnly', 'triggersSet', 'casing', 'key', 'sessionsInUtc'])
+  const { casing, key: wantsKey, sessionsInUtc, ...others } = options
   if (casing !== undefined && casing !== 'snake_case' && casing !== 'camelCase')
     throw new HeadraceError('option-invalid', `casing of table '${name}' must be 'snake_case' or 'camelCase'.`)
   if (wantsKey !== undefined && wantsKey !== false)
@@ -98,8 +100,19 @@ export function tableOf(database: DatabaseHandle, source: Source, options: Table
     hideOtherColumns: true,
   })
   const [first, ...rest] = wantsKey === false ? [] : (key ?? [])
-  if (first === undefined || (rest.length === 0 && isMistakenForId(engine, columns, first))) return declared
-  return Object.freeze({ ...declared.key(first, ...rest), key: declared.key })
+  const isKeyless = first === undefined || (rest.length === 0 && isMistakenForId(engine, columns, first))
+  const stamp = Object.keys(columns).find((property) => /^timestamp/i.test(columns[property]?.getSQLType() ?? ''))
+  const checks = engine === 'mysql' && stamp !== undefined && sessionsInUtc !== true ? { findProblem: zoneCheckOf(stamp) } : {}
+  const withKey = (...names: [string, ...string[]]) => Object.freeze({ ...declared.key(...names), ...checks })
+  return Object.freeze({ ...(isKeyless ? declared : withKey(first, ...rest)), ...checks, key: withKey })
+}
+
+/** Drizzle takes the text of a MySQL `timestamp` for UTC, but the server converts it with the time zone of the session. */
+const zoneCheckOf = (property: string) => async (database: ReadDatabase) => {
+  const [zone] = await database.sql`select convert_tz('2026-01-01', @@global.time_zone, '+00:00') = timestamp '2026-01-01 00:00:00'
+    and convert_tz('2026-07-01', @@global.time_zone, '+00:00') = timestamp '2026-07-01 00:00:00' as is_utc`
+  if (zone?.['is_utc'] === 1) return null
+  return `has the timestamp '${property}', which Drizzle and tables would read as different times, because the server's time zone is not UTC. Use datetime, or set time_zone = '+00:00' in Drizzle's sessions and pass sessionsInUtc: true to tableOf.`
 }
 
 /** Returns true if `KeyOf` says `id` although the key is another column. The table then needs `.key()`, because `get(id)` would find no row. */

@@ -50,6 +50,9 @@ export class TableSchemas {
     const cached = cache.get(declared)
     if (cached !== undefined) return cached
     const schema = validateDeclaration(declared, await this.catalogOf(declared).describe(database, declared.name, forAnyRole))
+    const isOwnEngine = this.#handles.get(declared.database.name)?.engine === declared.database.engine
+    const problem = isOwnEngine && declared.findProblem !== undefined ? await declared.findProblem(database) : null
+    if (problem !== null) throw invalidTable(declared, problem)
     cache.set(declared, schema)
     return schema
   }
@@ -68,11 +71,14 @@ export class TableSchemas {
   }
 }
 
-function validateDeclaration({ database, name, keyColumns, options, mapping }: DeclaredTable, schema: TableSchema | null): TableSchema {
-  const invalid = (problem: string): HeadraceError =>
-    new HeadraceError('table-invalid', `The table '${name}' of database '${database.name}' ${problem}`, {
-      details: { database: database.name, table: name },
-    })
+const invalidTable = ({ database, name }: DeclaredTable, problem: string): HeadraceError =>
+  new HeadraceError('table-invalid', `The table '${name}' of database '${database.name}' ${problem}`, {
+    details: { database: database.name, table: name },
+  })
+
+function validateDeclaration(declared: DeclaredTable, schema: TableSchema | null): TableSchema {
+  const { keyColumns, options, mapping } = declared
+  const invalid = (problem: string): HeadraceError => invalidTable(declared, problem)
   if (schema === null)
     throw invalid('does not exist. Correct the name in table(), or create the table. On a server, headrace migrate runs your schema.')
   const nameOf = (column: string): string => mapping?.ofColumn(column)?.property ?? column
