@@ -5,7 +5,7 @@
  * If the catalog cannot tell which keys reference a table (`TableCatalog.hidesChildTables`), only the cascades that may
  * reach a declared table count. They are found from the keys of the declared tables, and `hidden-children.ts` covers the rest.
  */
-import type { ColumnSchema, ForeignKey, TableSchema } from '../../databases/table-contract.ts'
+import type { ColumnSchema, TableSchema } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 
 /** A delete, or the columns that an update sets. At least one of them is `isRelated` or `isIndexed`. */
