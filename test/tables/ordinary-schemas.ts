@@ -47,6 +47,24 @@ const surveys: Record<Engine, string> = {
 const noon = Date.UTC(2026, 0, 1, 12)
 
 export function describeOrdinarySchemas(engine: Engine): void {
+  it("merges a hot row's alternating additions and updates, unless they share a column", async () => {
+    const link = ['create table link (id integer primary key, clicks integer, seen integer)', 'insert into link values (1, 0, 0)']
+    const { batch, runExternal } = await start(engine, link, ['link'])
+    const click =
+      (changes: Row): Step =>
+      ({ link }) => {
+        link.add(1, { clicks: 1 })
+        link.update(1, changes)
+      }
+    await batch(click({ seen: 1 }), click({ clicks: 10 }), click({ seen: 2 }))
+    expect(await runExternal('select clicks, seen from link')).toEqual([{ clicks: 11, seen: 2 }])
+
+    const events = collectEvents('headrace:costs')
+    await batch(...Array.from({ length: 30 }, (_, seen) => click({ seen })))
+    expect(await runExternal('select clicks, seen from link')).toEqual([{ clicks: 41, seen: 29 }])
+    expect(Math.max(...events.flatMap(({ costs }) => costs.map(({ roundTrips }) => roundTrips)))).toBeLessThan(15)
+  })
+
   describe('a column that converts its values', () => {
     it('keeps a hot row batched', async () => {
       const indexes = engine === 'postgres' ? ['create index on survey using gin (answers)'] : []
