@@ -399,3 +399,21 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
     expect(outcomes).toEqual([null, expect.stringContaining('no-parent'), null])
   })
 })
+
+it.skipIf(noPostgres !== null)(`describes a table of a large schema without JIT${skipSuffix(noPostgres)}`, async () => {
+  const columns = Array.from({ length: 30 }, (_, index) => `c${index} integer default 0`)
+  const tables = Array.from(
+    { length: 50 },
+    (_, index) => `create table t${index} (id integer primary key, p integer references t0, ${columns})`,
+  )
+  const { runExternal } = await openDatabase('postgres', tables.join(';'))
+  await runExternal('analyze')
+  let plan = ''
+  async function sql([text]: readonly string[]) {
+    plan = String((await runExternal(`explain ${text}`))[0]?.['QUERY PLAN'])
+    return []
+  }
+  await tableCatalog.describe({ sql } as never, 't0')
+  // 100,000 is the default of `jit_above_cost`.
+  expect(Number(/\.\.([\d.]+)/.exec(plan)?.[1])).toBeLessThan(100_000)
+})

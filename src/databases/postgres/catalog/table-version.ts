@@ -22,13 +22,17 @@ const enumsOf = (oid: string): string => `enumtypid = any(array(select atttypid 
 /**
  * Builds an array with the domains that a write to the table may check, and the composite types that may get a domain later. It
  * follows each object to the types that it uses, and to its parts, such as constraints, defaults and policies.
+ *
+ * The planner expects a tenth of the rows under a limit that it cannot evaluate. Without that limit, the estimate for a schema
+ * with many columns passes `jit_above_cost`, and the server compiles the statement for seconds.
  */
 const domainsOf = (oid: string): string => `array(with recursive used (class, id) as (
   select 'pg_class'::regclass::oid, ${oid}::oid
   union select next.* from used, lateral (
     select refclassid, refobjid from pg_depend where classid = class and objid = id and refclassid = 'pg_type'::regclass
     union all select classid, objid from pg_depend where refclassid = class and refobjid = id and deptype = 'a' and classid <> 'pg_class'::regclass
-    union all select 'pg_class'::regclass, typrelid from pg_type where class = tableoid and oid = id and typrelid <> 0) as next)
+    union all select 'pg_class'::regclass, typrelid from pg_type where class = tableoid and oid = id and typrelid <> 0
+    limit (select null::int)) as next)
   select id from used where class = 'pg_type'::regclass and (select typtype in ('d', 'c') from pg_type where oid = id))`
 
 /** Without the first condition, the planner expects most constraints to match, and reads all of them. */
