@@ -35,6 +35,7 @@ export async function openDatabase(
   schema: string,
   name = 'shop',
   mapUrl = async (url: string) => url,
+  createDatabase = newDatabase,
 ): Promise<TestDatabase> {
   if (engine === 'sqlite') {
     const file = join(temporaryFolder(), `${name}.sqlite`)
@@ -53,7 +54,7 @@ export async function openDatabase(
     }
     return { handle: sqlite(name, { file, schema }), runExternal }
   }
-  const url = await newDatabase(engine)
+  const url = await createDatabase(engine)
   const handle = (engine === 'postgres' ? postgres : mysql)(name, { url: await mapUrl(url), schema })
   const participant = await handle.connect()
   await participant.migrate()

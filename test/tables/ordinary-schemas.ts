@@ -4,7 +4,7 @@ import type { Row } from '../../src/databases/contract.ts'
 import { accept, table } from '../../src/index.ts'
 import { explainFallback } from '../../src/owner/costs/cost-diagnostics.ts'
 import { collectEvents } from '../support/apps.ts'
-import { textOf } from './scenario.ts'
+import { textOf } from './interpreter.ts'
 import { asOwnRole, type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 
 /** Starts an app that declares the named tables with the key `id`. Its `batch` returns the outcomes and the reasons of the fallbacks. */

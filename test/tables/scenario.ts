@@ -1,30 +1,8 @@
-/** Generates random commands for the differential test. A command is a list of table calls, which a single handler interprets. */
-import { inspect } from 'node:util'
-import type { Row, SqlValue } from '../../src/databases/contract.ts'
-import { accept, type Decision, reject, type TableWriter } from '../../src/index.ts'
+/** Generates random commands for the differential test. A command is a list of table calls (interpreter.ts). */
 import { createRandom, type Random } from '../../src/std/random.ts'
-import { type Choices, type Declaration, numberedColumn, type Schema } from './schemas.ts'
-
-/** A placeholder for a number that is derived from the last row read, so that keys and values depend on earlier reads. */
-const derived = Symbol('derived')
-type Values = Readonly<Record<string, SqlValue | typeof derived>>
-
-type Action = 'get' | 'find' | 'insert' | 'append' | 'upsert' | 'update' | 'add' | 'delete' | 'reject' | 'throw'
-
-export interface Call {
-  readonly action: Action
-  readonly table: string
-  readonly key: Values
-  readonly values?: Values
-  readonly options?: { readonly add: string[]; readonly insertOnly: string[] }
-  /**
-   * If true, the handler uses only the column `n` of the rows that it reads. A value that Headrace cannot predict in
-   * another column then causes no extra query.
-   */
-  readonly isNarrow?: boolean
-  /** If true, the handler makes its next calls before it awaits this read. */
-  readonly isAwaitedLater?: boolean
-}
+import { type Action, type Call, derived, type Values } from './interpreter.ts'
+import type { Choices, Declaration, Schema } from './schemas.ts'
+import { listCommandsOf, readsOf } from './selections.ts'
 
 /**
  * The commands 'first' and 'second' are batched. The command 'direct' also declares `databases`, so each of its calls
@@ -62,6 +40,8 @@ const themes: readonly (readonly Action[])[] = [
  */
 export function scenarioOf({ tables }: Schema, seed: number): Scenario {
   const random = createRandom(seed)
+  const lists = Object.entries(tables).filter(([, { isList }]) => isList === true)
+  if (lists.length > 0) return listScenarioOf(random, lists[seed % lists.length] as [string, Declaration])
   const actions = random.chance(0.4) ? random.pick(themes) : Array.from({ length: random.between(2, 11) }, () => random.pick(allActions))
   const focus = random.chance(0.6) ? random.int(1000) : null
   const all = Object.entries(tables)
@@ -71,15 +51,37 @@ export function scenarioOf({ tables }: Schema, seed: number): Scenario {
   // Commands with different names keep their order only if they have the same key.
   const sharesKey = isMixed || random.chance(0.5)
   const rowsPerTable = actions.includes('insert') ? random.int(3) : 5
+  const vary = selectionsInPlaceOfFinds(random.fork('selections'), tables)
   return {
     initial: all.flatMap((table) => Array.from({ length: rowsPerTable }, () => callOf(random, table, 'insert', focus))),
     commands: Array.from({ length: commandsPerScenario }, (_, index) => ({
       name: random.pick<CommandName>(isMixed ? ['first', 'first', 'second', 'direct'] : ['first', 'second']),
       key: sharesKey ? 'shared' : String(index),
-      calls: Array.from({ length: random.between(1, callsMax) }, () => callOf(random, random.pick(chosen), random.pick(actions), focus)),
+      calls: Array.from({ length: random.between(1, callsMax) }, () =>
+        callOf(random, random.pick(chosen), random.pick(actions), focus),
+      ).map(vary),
     })),
   }
 }
+
+function listScenarioOf(random: Random, [table, declaration]: [string, Declaration]): Scenario {
+  const { initial, nextCalls } = listCommandsOf(random, table, declaration)
+  return { initial, commands: Array.from({ length: commandsPerScenario }, () => ({ name: 'first', key: 'shared', calls: nextCalls() })) }
+}
+
+/** Returns a function that replaces half of the plain `find` calls by a few reads with conditions, orders and limits. */
+function selectionsInPlaceOfFinds(random: Random, tables: Schema['tables']): (call: Call) => Call {
+  const reads: Record<string, (() => Call)[]> = {}
+  return (call) => {
+    if (call.action !== 'find' || random.chance(0.5)) return call
+    const declaration = tables[call.table] as Declaration
+    reads[call.table] ??= [1, 2].map(() => readsOf(random, call.table, declaration, comparableColumns(declaration)))
+    return random.pick(reads[call.table] ?? [])()
+  }
+}
+
+/** Leaves out the JSON column, because PostgreSQL and MySQL compare JSON differently. */
+const comparableColumns = ({ values }: Declaration): string[] => Object.keys(values).filter((column) => column !== 'doc')
 
 function callOf(random: Random, [table, declaration]: [string, Declaration], action: Action, focus: number | null): Call {
   const { values: choices, amounts = {}, required = [] } = declaration
@@ -98,14 +100,12 @@ function callOf(random: Random, [table, declaration]: [string, Declaration], act
   if (declaration.key.length === 0) return { action: 'insert', table, key: {}, values: draw(some()) }
 
   const call = { action, table, key: draw(declaration.key) }
-  const reading = { isNarrow: random.chance(0.4), isAwaitedLater: random.chance(0.2) }
+  const reading = { ...(random.chance(0.4) && { uses: ['n'] }), isAwaitedLater: random.chance(0.2) }
   switch (action) {
     case 'get':
       return { ...call, ...reading }
     case 'find': {
-      // Leave out the JSON column, because PostgreSQL and MySQL compare JSON differently. Leave out null values, because `find`
-      // does not accept them.
-      const columns = random.shuffle(Object.keys(choices).filter((column) => column !== 'doc')).slice(0, random.chance(0.8) ? 1 : 2)
+      const columns = random.shuffle(comparableColumns(declaration)).slice(0, random.chance(0.8) ? 1 : 2)
       const values = columns.map((column) => [column, random.pick(choices[column]?.filter((value) => value !== null) ?? [])])
       return { action, table, key: {}, values: Object.fromEntries(values), ...reading }
     }
@@ -126,45 +126,33 @@ function callOf(random: Random, [table, declaration]: [string, Declaration], act
   }
 }
 
-/** Formats a value on one line, in a form that shows the type of each nested value. */
-export const textOf = (value: unknown): string => inspect(value, { depth: null, breakLength: Number.POSITIVE_INFINITY, compact: true })
-
-export type Handles = Readonly<Record<string, TableWriter<Record<string, unknown>, string, Row>>>
-
-/** Executes the calls of a generated command. This is the handler of all commands, and its result lists the rows that it has read. */
-export async function interpret(calls: readonly Call[], tables: Handles): Promise<Decision> {
-  const reads: [Call, Promise<unknown>][] = []
-  let last: Readonly<Record<string, unknown>> | null = null
-  const resolved = (values: Values = {}): Row =>
-    Object.fromEntries(
-      Object.entries(values).map(([column, value]) => [column, value === derived ? (Math.abs(Number(last?.['n'] ?? 0)) % 3) + 1 : value]),
-    )
-  const finishReads = () => Promise.all(reads.map(([, read]) => read))
-  for (const call of calls) {
-    const { action } = call
-    const table = tables[call.table] as Handles[string]
-    const [keyColumns, values] = [resolved(call.key), resolved(call.values)]
-    const key = Object.keys(keyColumns).length === 1 ? Object.values(keyColumns)[0] : keyColumns
-    if (action === 'get' || action === 'find') {
-      const read = action === 'get' ? table.get(key) : table.find(values as never)
-      reads.push([call, read])
-      if (call.isAwaitedLater === true) read.catch(() => undefined)
-      else last = [await read].flat()[0] ?? null
-    } else if (action === 'reject' || action === 'throw') {
-      await finishReads()
-      if (action === 'reject' && last === null) return reject('rejected')
-      if (action === 'throw' && last?.['n'] !== 0) throw new Error('The handler throws on purpose.')
-    } else if (action === 'append') table.insert({ ...values, [numberedColumn]: (await table.nextId()) as number })
-    else if (action === 'insert') table.insert({ ...values, ...keyColumns })
-    else if (action === 'upsert') table.upsert({ ...values, ...keyColumns }, call.options as never)
-    else if (action === 'delete') table.delete(key)
-    else table[action](key, values as never)
+/** Removes commands, calls and initial rows from a scenario as long as a difference remains. Returns the last difference. */
+export async function shrink(scenario: Scenario, differenceIn: (scenario: Scenario) => Promise<string | null>): Promise<string | null> {
+  let smallest = scenario
+  let difference: string | null = null
+  /** Tries to remove each half of the items, then each quarter, and so on. */
+  async function remove<T>(itemsOf: () => readonly T[], without: (isKept: (item: T) => boolean) => Partial<Scenario>): Promise<void> {
+    for (let size = 2 ** Math.floor(Math.log2(itemsOf().length)); size >= 1; size /= 2) {
+      const items = itemsOf()
+      for (let end = items.length; end > 0; end -= size) {
+        const removed = items.slice(Math.max(0, end - size), end)
+        const smaller = { ...smallest, ...without((item) => !removed.includes(item)) }
+        const found = await differenceIn(smaller)
+        if (found !== null) [smallest, difference] = [smaller, found]
+      }
+    }
   }
-  const results = await finishReads()
-  return accept(textOf(reads.map(([call], index) => [results[index] ?? []].flat().map((row) => viewOf(row as Row, call)))))
-}
-
-function viewOf(row: Row, { isNarrow }: Call): unknown {
-  if (isNarrow === true) return row['n']
-  return numberedColumn in row ? { ...row, [numberedColumn]: typeof row[numberedColumn] } : { ...row }
+  await remove(
+    () => smallest.commands,
+    (isKept) => ({ commands: smallest.commands.filter(isKept) }),
+  )
+  await remove(
+    () => smallest.initial,
+    (isKept) => ({ initial: smallest.initial.filter(isKept) }),
+  )
+  await remove(
+    () => smallest.commands.flatMap(({ calls }) => calls),
+    (isKept) => ({ commands: smallest.commands.map((each) => ({ ...each, calls: each.calls.filter(isKept) })) }),
+  )
+  return difference
 }

@@ -17,6 +17,14 @@ export interface Declaration {
   readonly required?: readonly string[]
   /** If true, commands only insert rows through this declaration, and take the keys of the rows from `nextId`. */
   readonly usesNextId?: boolean
+  /** True for the tables of list-schemas.ts. */
+  readonly isList?: boolean
+  /** For each column, further values that conditions compare it with. */
+  readonly bounds?: Choices
+  /** The columns that the engine can sort, but refuses to compare with a bound or with `after`. */
+  readonly unbounded?: readonly string[]
+  /** The column whose default is the current time, which differs between runs. `isDistinct` means that no two rows get the same time. */
+  readonly clock?: { readonly column: string; readonly isDistinct: boolean }
 }
 
 export interface Schema {
@@ -33,6 +41,8 @@ export interface Schema {
    * deleted row, even if the key references the same table.
    */
   readonly beforeDelete?: string
+  /** The time zone of the app's process. */
+  readonly timeZone?: string
 }
 
 /** The name of the columns whose numbers the database generates. The numbers may have gaps, so the test does not compare them. */
@@ -352,5 +362,3 @@ export const schemas = {
     }
   },
 } satisfies Record<string, (engine: Engine) => Schema>
-
-export type SchemaName = keyof typeof schemas

@@ -25,9 +25,21 @@ const pinned = {
   ],
 } as const
 
+/** Each of these seeds fails if `find` takes no lock, skips the check of a row for which it has waited, or reuses a read from before a lock. */
+const pinnedLists = {
+  postgres: [
+    ['a limited list locks its rows', 2],
+    ['a limited list stays right if a row changes while it waits', 18],
+    ['the lock of a parent row protects a later list or count', 69],
+  ],
+  mariadb: [['a limited list locks its rows', 14]],
+} as const
+
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
   describe.skipIf(missing !== null)(`with a second writer${skipSuffix(missing)}`, () => {
     for (const [name, seed] of pinned[engine]) it(name, async () => expect(await (await startRace(engine)).failureAt(seed)).toBeNull())
+    for (const [name, seed] of pinnedLists[engine])
+      it(name, async () => expect(await (await startRace(engine)).failureAt(seed, 'lists')).toBeNull())
   })
 })

@@ -16,7 +16,7 @@ import { type Finished, hasSerialOrder, outcomeOf, stateText } from './serial-or
 import { connectProgram, schemaOf, sqlStore, tablePrefix } from './sql-program.ts'
 import { StatementProxy } from './statement-proxy.ts'
 import { type Item, runSteps, type Step, type TableName, type Transaction, textOf } from './transactions.ts'
-import { type Actor, type Round, type Rows, roomsTotal, scenarioOf } from './workload.ts'
+import { type Actor, type Round, type Rows, roomsTotal, scenarioOf, type ThemeSet } from './workload.ts'
 
 type TestApp = ReturnType<typeof createApp>
 
@@ -118,8 +118,8 @@ export async function startRace(engine: Engine) {
   }
 
   /** Runs the scenario of a seed. Returns a description of the first wrong result, or null if there is none. */
-  async function failureAt(seed: number): Promise<string | null> {
-    const { theme, tables, rounds } = scenarioOf(seed, engine === 'postgres')
+  async function failureAt(seed: number, themeSet: ThemeSet = 'rows'): Promise<string | null> {
+    const { theme, tables, rounds } = scenarioOf(seed, engine === 'postgres', themeSet)
     const testApp = createApp(engine, handle, tables, dataDir)
     const lines: string[] = []
 

@@ -1,5 +1,5 @@
 /** The oracle. It runs the transactions of a round one at a time on rows in memory, and searches for an order that explains the history. */
-import { type Item, type NewItem, runSteps, type Store, type TableName, type Transaction } from './transactions.ts'
+import { type Item, type NewItem, runSteps, type Store, type TableName, type Transaction, type Where } from './transactions.ts'
 import type { Rows } from './workload.ts'
 
 /** A transaction that failed as its pace demands. It must have no effect. */
@@ -31,9 +31,19 @@ function memoryStore(rows: Partial<Record<TableName, readonly Item[]>>, table: T
     if (row !== null) put({ ...row, ...values, edits: row.edits + Number(table === 'triggered' || table === 'promised') })
   }
   const sum = (id: number, n: number): number => (get(id)?.n ?? 0) + n
+  const matching = ({ grp, n }: Where): Item[] => all().filter((row) => row.grp === grp && (n === undefined || row.n < n.lt))
+  const compare = (a: Item, b: Item): number => a.n - b.n || a.id - b.id
   return {
     get: async (id) => get(id),
-    find: async ({ grp }) => all().filter((row) => row.grp === grp),
+    async find(where, options) {
+      if (options === undefined) return matching(where)
+      const { after, limit } = options
+      return matching(where)
+        .filter((row) => after === undefined || compare(row, after) > 0)
+        .sort(compare)
+        .slice(0, limit)
+    },
+    count: async (where) => matching(where).length,
     insert,
     insertIgnore: (row) => get(row.id) ?? insert(row),
     update,

@@ -5,7 +5,7 @@ import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { afterTest } from '../../support/apps.ts'
 import type { Engine } from '../../support/tables.ts'
-import { type Item, itemTables, type NewItem, type Store, type TableName } from './transactions.ts'
+import { type Item, itemTables, type NewItem, type Store, type TableName, type Where } from './transactions.ts'
 
 export type RunSql = (sql: string) => Promise<readonly object[]>
 
@@ -49,9 +49,17 @@ export function sqlStore(engine: Engine, run: RunSql, name: TableName): Store {
   }
   const change = async (id: number, statement: string) => (await get(id)) && run(`${statement} where id = '${id}'`)
   const into = ({ id, grp, n }: NewItem): string => `into ${table} (id, grp, n) values ('${id}', ${grp}, ${n})`
+  const matching = ({ grp, n }: Where): string => `grp = ${grp}${n === undefined ? '' : ` and n < ${n.lt}`}`
   return {
     get,
-    find: ({ grp }) => lock(`grp = ${grp}`),
+    async find(where, options) {
+      const rows = await lock(matching(where))
+      if (options === undefined) return rows
+      const { after, limit } = options
+      const follows = after === undefined ? '' : `and (n, id) > (${after.n}, '${after.id}')`
+      return (await run(`select * from ${table} where ${matching(where)} ${follows} order by n, id limit ${limit}`)) as Item[]
+    },
+    count: async (where) => (await run(`select id from ${table} where ${matching(where)}`)).length,
     insert: (row) => run(`insert ${into(row)}`),
     insertIgnore: (row) => run(engine === 'mariadb' ? `insert ignore ${into(row)}` : `insert ${into(row)} on conflict do nothing`),
     update: (id, values) => change(id, `update ${table} set ${Object.entries(values).flat().join(' = ')}`),

@@ -15,9 +15,20 @@ export interface Item {
 }
 export type NewItem = Omit<Item, 'edits'>
 
+export interface Where {
+  readonly grp: number
+  readonly n?: { readonly lt: number }
+}
+export interface ListOptions {
+  readonly orderBy: { readonly n: 'asc' }
+  readonly limit: number
+  readonly after?: Item | undefined
+}
+
 export interface Store {
   get(id: number): Promise<Item | null>
-  find(where: { grp: number }): Promise<readonly Item[]>
+  find(where: Where, options?: ListOptions): Promise<readonly Item[]>
+  count(where: Where): Promise<number>
   insert(row: NewItem): unknown
   update(id: number, values: { n: number } | { grp: number }): unknown
   add(id: number, amounts: { n: number }): unknown
@@ -27,8 +38,9 @@ export interface Store {
   insertIgnore(row: NewItem): unknown
 }
 
-export interface Step {
-  readonly action: Action
+/** `Name` is a parameter, because the type `Action` is derived from functions that take a step. */
+export interface Step<Name extends string = string> {
+  readonly action: Name
   readonly table: TableName
   readonly group: number
   readonly id: number
@@ -51,7 +63,7 @@ export interface Transaction {
   /** A handler that stalls exceeds its timeout in its first run, before or after its steps. A handler that hangs does so in every run. */
   readonly pace: 'fast' | 'slow' | 'throws' | 'stalls first' | 'stalls last' | 'hangs'
   readonly isParallel: boolean
-  readonly steps: readonly Step[]
+  readonly steps: readonly Step<Action>[]
 }
 
 export const textOf = (rows: readonly (Item | null)[]): string =>
@@ -72,12 +84,47 @@ async function overwrite(store: Store, step: Step, n: number): Promise<void> {
   await store.insert(rowOf(step, n))
 }
 
+const whereOf = ({ group, amount }: Step): Where => (amount % 3 === 0 ? { grp: group, n: { lt: 10 + 2 * amount } } : { grp: group })
+
+/** Reads the rows of the step's group that have the lowest `n`. */
+const lowest = (store: Store, step: Step, after?: Item): Promise<readonly Item[]> =>
+  store.find(whereOf(step), { orderBy: { n: 'asc' }, limit: step.amount > 6 ? 2 : 1, after })
+
+/** Creates an action that reads the lowest rows, passes the last of them to `write`, and reports the rows. */
+const afterLowest = (write: (store: Store, step: Step, row: Item) => unknown) => async (store: Store, step: Step) => {
+  const rows = await lowest(store, step)
+  const row = rows.at(-1)
+  if (row !== undefined) await write(store, { ...step, id: Number(row.id) }, row)
+  return textOf(rows)
+}
+
+const listActions = {
+  lowest: afterLowest(() => undefined),
+  pop: afterLowest((store, { id }) => store.delete(id)),
+  claim: afterLowest((store, { id, group }) => store.update(id, { grp: -group })),
+  postpone: afterLowest((store, { id, amount }, row) => store.update(id, { n: row.n + 3 * amount })),
+  range: async (store, step) => textOf(await store.find({ grp: step.group, n: { lt: 10 + 2 * step.amount } })),
+  count: async (store, step) => String(await store.count(whereOf(step))),
+  async twoPages(store, step) {
+    const first = await lowest(store, step)
+    return textOf([...first, ...(await lowest(store, step, first.at(-1)))])
+  },
+} satisfies Record<string, (store: Store, step: Step) => unknown>
+
+function glance(store: Store, step: Step): Promise<unknown> {
+  const { action, id, group, amount } = step
+  if (action === 'count' || action === 'range') return listActions[action](store, step)
+  if (action in listActions) return lowest(store, step)
+  return amount % 2 === 0 ? store.get(id) : store.find({ grp: group })
+}
+
 /** An action that returns a string reports it in the result of its transaction. */
 const actions = {
+  ...listActions,
   get: afterGet(() => undefined),
   find: async (store, { group }) => textOf(await store.find({ grp: group })),
   /** Reads without a lock on the room, and reports nothing. Headrace must not serve a later, guarded read from this result. */
-  glance: (store, { id, group, amount }) => (amount % 2 === 0 ? store.get(id) : store.find({ grp: group })),
+  glance,
   add: (store, { id, amount }) => store.add(id, { n: amount }),
   update: (store, { id, amount }) => store.update(id, { n: amount }),
   delete: (store, { id }) => store.delete(id),
@@ -86,8 +133,9 @@ const actions = {
   overwrite: (store, step) => overwrite(store, step, step.amount),
   /** Moves the row out of the result of `find`, or back in. */
   move: (store, { id, group, amount }) => store.update(id, { grp: amount % 2 === 0 ? group : -group }),
+  leave: (store, { id, group }) => store.update(id, { grp: -group }),
   raise: afterGet((store, { id, amount }, row) => row && store.update(id, { n: row.n + amount })),
-  replace: afterGet((store, step, row) => row && overwrite(store, step, row.n + step.amount)),
+  replace: afterGet((store, step, row) => row && overwrite(store, { ...step, group: row.grp }, row.n + step.amount)),
   renew: afterGet((store, step, row) => overwrite(store, step, (row?.n ?? 0) + step.amount)),
   credit: afterGet((store, step, row) => store.upsert(rowOf(step, (row?.n ?? 0) + step.amount))),
   open: afterGet((store, step, row) => (row === null ? store.insert(rowOf(step, step.amount)) : store.add(step.id, { n: step.amount }))),
@@ -119,7 +167,7 @@ export async function runSteps(
   storeOf: (table: TableName, sqlCalls: readonly number[]) => Store,
   pause?: () => Promise<unknown>,
 ): Promise<string | null> {
-  async function run(step: Step): Promise<string> {
+  async function run(step: Step<Action>): Promise<string> {
     if (step.glancesFirst) await actions.glance(storeOf(step.table, []), step)
     const room = step.isGuarded ? await storeOf('room', []).get(step.group) : null
     if (pause !== undefined) await pause()

@@ -8,6 +8,7 @@
  *   guarded   Any step is allowed, after a `get` of the row's room. Only SQL programs write the read-only table.
  *   dwindling Rows are changed, replaced and deleted, but a missing row stays missing.
  *   growing   Each step creates its row if the row is missing, so the primary key reveals a conflict.
+ *   receding  Rows only leave their list, or move towards its end. So the start of the list stays as it is while it is locked.
  */
 import { createRandom, type Random } from '../../../src/std/random.ts'
 import { type Action, type Item, itemTables, type Step, type TableName, type Transaction, type Writer } from './transactions.ts'
@@ -16,6 +17,7 @@ export const roomsTotal = 100
 
 const changes: readonly Action[] = ['get', 'find', 'add', 'update', 'delete', 'raise', 'take', 'replace']
 const creations: readonly Action[] = ['credit', 'open', 'renew', 'upsert', 'upsertAdd', 'overwrite']
+const listActions: readonly Action[] = ['lowest', 'pop', 'claim', 'postpone', 'range', 'twoPages']
 
 /** The groups of each family's rows, and the actions that its rule allows. The number of a guarded group is its room. */
 const families = {
@@ -23,6 +25,7 @@ const families = {
   guarded: { groups: [1, 1, 1, 2], actions: [...changes, ...creations, 'find', 'find', 'move', 'glance', 'glance', 'ensure'] },
   dwindling: { groups: [3], actions: [...changes, 'replace', 'replace'] },
   growing: { groups: [4], actions: [...creations, 'credit', 'credit', 'ensure'] },
+  receding: { groups: [5], actions: [...listActions, 'lowest', 'postpone', 'add', 'raise', 'replace', 'delete', 'leave'] },
 } satisfies Record<string, { groups: number[]; actions: Action[] }>
 
 interface Theme {
@@ -43,7 +46,7 @@ interface Theme {
 }
 
 /** Most themes are narrow, because a fault needs several similar steps to meet on one row. */
-const themes: readonly Theme[] = [
+const rowThemes: readonly Theme[] = [
   { name: 'hot rows', families: ['dwindling'], actions: ['raise', 'take', 'get', 'add'], timeouts: 0.7 },
   {
     name: 'parent locks',
@@ -66,6 +69,25 @@ const themes: readonly Theme[] = [
   { name: 'everything', families: ['rooms', 'guarded', 'dwindling', 'growing'], withSql: 0.2, timeouts: 0.2, hasQueries: true },
 ]
 
+const guardedLists: readonly Action[] = [...listActions, 'count', 'count', 'open', 'upsert', 'upsertAdd', 'update', 'move', 'delete']
+
+/** The themes with conditions, orders, limits and counts. */
+const listThemes: readonly Theme[] = [
+  { name: 'lists without a parent', families: ['receding'], withSql: 0.15 },
+  {
+    name: 'lists under parent locks',
+    families: ['guarded'],
+    actions: ['upsertAdd', 'upsert', 'open', 'move', 'pop', 'count'],
+    appActions: ['lowest', 'count', 'count', 'range', 'postpone', 'add'],
+    countsVisits: true,
+  },
+  { name: 'moving rows', families: ['receding'], actions: ['postpone', 'postpone', 'replace', 'pop', 'claim'], appActions: listActions },
+  { name: 'lists and SQL', families: ['guarded'], actions: guardedLists, withSql: 0.3, timeouts: 0.1 },
+]
+
+const themeSets = { rows: rowThemes, lists: listThemes }
+export type ThemeSet = keyof typeof themeSets
+
 export type Actor = Writer | 'query'
 export type Rows = Readonly<Partial<Record<TableName, readonly Item[]>>>
 
@@ -86,29 +108,32 @@ export interface Scenario {
 }
 
 const roundCount = 6
-const idsOf = (group: number): number[] => (group === 0 ? [1, 2] : [group * 10, group * 10 + 1])
 const ownIds = { app: 42, other: 43, program: 44 }
 const some = <T>(random: Random, items: readonly T[], min: number, max: number): T[] =>
   random.shuffle(items).slice(0, random.between(min, max))
 
-export function scenarioOf(seed: number, hasPartitions: boolean): Scenario {
+export function scenarioOf(seed: number, hasPartitions: boolean, themeSet: ThemeSet): Scenario {
   const random = createRandom(seed)
+  const hasLists = themeSet === 'lists'
+  const groupSize = hasLists ? 5 : 2
+  const idsOf = (group: number): number[] => (group === 0 ? [1, 2] : Array.from({ length: groupSize }, (_, index) => group * 10 + index))
+  const themes = themeSets[themeSet]
   const theme = themes[seed % themes.length] as Theme
   const written = some(random, ['plain', ...itemTables] as const, 1, random.pick([1, 1, 2]))
   const hasReadOnly = theme.families.includes('guarded') && random.chance(0.3)
   const tables = [...new Set<TableName>(['room', ...written, ...(hasReadOnly ? ['read_only' as const] : [])])]
   const chosen = theme.families.map((name) => ({ name, actions: theme.actions ?? some(random, families[name].actions, 3, 10) }))
 
-  function stepOf(writer: Writer, isCommand: boolean, withSql: boolean): Step {
+  function stepOf(writer: Writer, isCommand: boolean, withSql: boolean): Step<Action> {
     const { name, actions } = random.pick(chosen)
     const group = random.pick(families[name].groups)
     const isGuarded = name === 'guarded'
     const table = name === 'rooms' ? 'room' : isGuarded && hasReadOnly && random.chance(0.5) ? 'read_only' : random.pick(written)
     const action =
       table === 'read_only' && isCommand
-        ? random.pick(['get', 'find', 'glance'] as const)
+        ? random.pick<Action>(hasLists ? ['lowest', 'range', 'count'] : ['get', 'find', 'glance'])
         : random.pick((writer === 'app' && theme.appActions) || actions)
-    const id = idsOf(group)[random.zipf(2)] as number
+    const id = idsOf(group)[random.zipf(groupSize)] as number
     const amount = name === 'rooms' && action === 'replace' ? 0 : random.between(1, 9)
     const mayEnsure = action === 'ensure' || action === 'credit'
     return {
@@ -130,7 +155,7 @@ export function scenarioOf(seed: number, hasPartitions: boolean): Scenario {
     const isCommand = writer === 'app' || (writer === 'other' && hasPartitions)
     const withSql = isCommand && random.chance(theme.withSql ?? 0)
     const drawn = Array.from({ length: random.between(1, 3) }, () => stepOf(writer, isCommand, withSql))
-    const [first] = drawn as [Step]
+    const [first] = drawn as [Step<Action>]
     const steps = theme.hasPairs && random.chance(0.7) ? [ownIds[writer], first.id].map((id) => ({ ...first, id })) : drawn
     if (!isCommand) return { writer, key: 0, steps, form: 'program', pace: 'fast', isParallel: false }
     const isLate = timeouts === 'all' || (timeouts === 'some' && random.chance(0.4))
@@ -148,6 +173,7 @@ export function scenarioOf(seed: number, hasPartitions: boolean): Scenario {
     if (table === 'room') return idsOf(0).map((id) => ({ id, grp: 0, n: roomsTotal / 2, edits: 0 }))
     const rowsIn = (grp: number, share: number): Item[] =>
       idsOf(grp).flatMap((id) => (random.chance(share) ? [{ id, grp, n: random.between(5, 30), edits: 0 }] : []))
+    if (hasLists) return [...rowsIn(1, 0.5), ...rowsIn(2, 0.5), ...rowsIn(5, 1)]
     return [...rowsIn(1, 0.2), ...rowsIn(2, 0.5), ...rowsIn(3, 1), ...rowsIn(4, 0.1)]
   }
 
