@@ -8,12 +8,13 @@ import { CostAccounting } from '../../src/owner/costs/handler-time-accounting.ts
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { createTestApp } from '../../src/testing/test-app.ts'
 import { temporaryFolder } from '../support/apps.ts'
+import { startAuction, uuidOf } from './auction.ts'
 
 type Call = readonly [command: string, input: object, user?: string]
 
 const users = Array.from({ length: 12 }, (_, n) => `user${n}`)
 
-/** For each app, a function that generates one call of each command with random input. `item` is the SKU, post, chat room, match or event. */
+/** For each app, a function that generates one call of each command with random input. `item` is the SKU, post, chat room, match, event or lot. */
 const workloads: Record<string, (random: Random, item: string, user: string) => readonly Call[]> = {
   'examples/flash-sale': (random, sku, buyer) => [
     ['stock.put', { sku, price: random.between(1, 9), remaining: random.int(6) }],
@@ -45,6 +46,16 @@ const workloads: Record<string, (random: Random, item: string, user: string) => 
     ['ticket.pay', { event, card: random.pick(['visa', 'declined']) }, user],
     ...(user === 'user9' && random.int(4) === 0 ? [['event.cancel', { event }, 'organizer'] as const] : []),
   ],
+  'examples/auction': (random, item, user) => {
+    // A bid falls back if its own batch has inserted the lot or the user, so the lots are created two rounds ahead.
+    const [number, id] = [Number(item.slice(4)), uuidOf(users.indexOf(user))]
+    const offer = { title: item, details: { condition: 'new', tags: [] }, price: '1.00', seconds: random.pick([410, 810]) }
+    return [
+      ['user.register', { name: user }, id],
+      ['lot.create', { ...offer, lotId: uuidOf(number + 2) }, id],
+      ['lot.bid', { lotId: uuidOf(number), maximum: `${random.int(100)}.50` }, id],
+    ]
+  },
   'templates/sqlite': (random, sku, buyer) => [
     ['stock.add', { sku, units: random.between(1, 3) }],
     ['order.buy', { sku, buyer, units: random.between(1, 5) }],
@@ -63,7 +74,7 @@ it.each(Object.entries(workloads))('every command of %s is batched', async (fold
     fellBack.mockRestore()
   })
   const example = (await import(new URL(`../../${folder}/app.ts`, import.meta.url).pathname)) as { default: App }
-  const app = await createTestApp(example.default)
+  const app = await (folder === 'examples/auction' ? startAuction : createTestApp)(example.default)
   onTestFinished(() => app.stop())
   const { commands } = app.definition
   for (const command of commands.values())
