@@ -9,6 +9,7 @@
  *     BENCH_CONTENDER=tables-64   runs only this contender, and leaves out the ratios
  *     BENCH_SECONDS=20            sets how long each contender is measured in each round
  */
+import { auction, bidsWithDrizzle, bidsWithTables, roundTripsOfBids } from './distance/auction.ts'
 import { headraceOnPostgres, headraceOnSqlite, poolOnPostgres } from './distance/contenders.ts'
 import { roundTrip } from './distance/postgres.ts'
 import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
@@ -71,6 +72,20 @@ function ordersOnSqlite(title: string, products: number): Comparison {
   })
 }
 
+function bids(title: string, lots: number, goal: number): Comparison {
+  return comparison({
+    unit: 'bids/s',
+    contenders: { 'tables-64': bidsWithTables(auction(lots), 64, seconds), 'pool-64': bidsWithDrizzle(auction(lots), 64, seconds) },
+    figures: [
+      { name: `auction, ${title}, 64 connections: tables`, of: 'tables-64' },
+      { name: '… of which accepted', of: 'tables-64', take: 'committedPercent', unit: '%' },
+      { name: '… Drizzle on a pool', of: 'pool-64' },
+      { name: '… of which accepted', of: 'pool-64', take: 'committedPercent', unit: '%' },
+      { name: '… tables relative to the pool', ratio: ['tables-64', 'pool-64'], goal: { atLeast: goal } },
+    ],
+  })
+}
+
 const groups: Readonly<Record<string, Comparison>> = {
   'round-trip': comparison({
     unit: 'ms',
@@ -96,8 +111,19 @@ const groups: Readonly<Record<string, Comparison>> = {
       { name: '… tables relative to the pool', ratio: ['tables-64', 'pool-64'], goal: { atLeast: 3 } },
     ],
   }),
+  'bid-round-trips': comparison({
+    unit: 'round trips',
+    contenders: { 'tables-64': roundTripsOfBids(auction(1), 64, seconds) },
+    figures: [
+      { name: 'auction, one lot, 64 connections: round trips per batch', of: 'tables-64', goal: { atMost: 4 } },
+      { name: '… of the handlers, as the node reports them', of: 'tables-64', take: 'reported' },
+      { name: '… bids per batch', of: 'tables-64', take: 'batchSize', unit: 'bids' },
+    ],
+  }),
+  'one-lot': bids('one lot', 1, 6),
+  'many-lots': bids('10,000 lots', 10_000, 1.5),
 }
 
 requirePrograms()
 
-export default bench('distance', { libraries: ['fastify', 'pg'], comparisons: selectComparisons(groups) })
+export default bench('distance', { libraries: ['fastify', 'drizzle-orm', 'pg'], comparisons: selectComparisons(groups) })

@@ -43,10 +43,10 @@ export function contendersOf(workload: Pick<Workload, 'settings'>, start: (workp
         const load = { url, route, connections, seconds: quick ? 0.2 : seconds, settings: workload.settings, signal }
         const ended = new AbortController()
         const measuring = runWrk(load).finally(() => ended.abort())
-        const [{ perSecond, committed, p50Ms, p99Ms }] = await Promise.all([measuring, alongside?.(url, ended.signal)])
+        const [{ perSecond, committedPercent, committed, p50Ms, p99Ms }] = await Promise.all([measuring, alongside?.(url, ended.signal)])
         acknowledged += committed
         verify(await readSums(), acknowledged)
-        return { value: perSecond, p50Ms, p99Ms }
+        return { value: perSecond, committedPercent, p50Ms, p99Ms }
       },
       close: () => server.leave(),
     }

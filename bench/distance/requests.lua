@@ -53,6 +53,19 @@ local function payment()
   return format('{"warehouse":1,"district":%d,"customer":%s,"cents":%d}', random(districts), customer, random(100, 500000))
 end
 
+local headers = { ["Content-Type"] = "application/json" }
+local sent, committed, measured, measured_committed, idle_connections = 0, 0, 0, 0, 0
+
+local function uuid(number) return format("00000000-0000-4000-8000-%012d", number) end
+
+-- The maximum rises by a cent after every 512 bids. It starts from the clock, and so above the bids of earlier runs.
+local first_cents = math.floor(now() * 100)
+local function bid()
+  local cents = first_cents + math.floor(sent / 512)
+  headers["X-Forwarded-User"] = uuid(random(buyers))
+  return format('{"lotId":"%s","maximum":"%d.%02d"}', uuid(random(products)), math.floor(cents / 100), cents % 100)
+end
+
 -- Each workload returns the path and the body of its next request.
 local workloads = {
   shop = function()
@@ -68,10 +81,10 @@ local workloads = {
     if random(45 + 43) <= 45 then return route .. ".order", new_order() end
     return route .. ".payment", payment()
   end,
+  auction = function() return route, bid() end,
 }
+local expected_rejection = workload == "auction" and '"too-low"' or '"item-unknown"'
 
-local headers = { ["Content-Type"] = "application/json" }
-local sent, committed, measured, idle_connections = 0, 0, 0, 0
 local started_at, measured_from, measured_until
 
 local function report(line)
@@ -83,7 +96,8 @@ function request()
   if measured_until then
     idle_connections = idle_connections + 1
     if idle_connections == connections then
-      report(format('{"perSecond":%f,"committed":%d}', measured / (measured_until - measured_from), committed))
+      local per_second, committed_percent = measured / (measured_until - measured_from), 100 * measured_committed / measured
+      report(format('{"perSecond":%f,"committedPercent":%f,"committed":%d}', per_second, committed_percent, committed))
     end
     -- wrk sends nothing, and the connection stays idle.
     return ""
@@ -95,9 +109,10 @@ function request()
 end
 
 function response(status, _, body)
-  if status == 200 and body:find('"status":"committed"', 1, true) then
+  local is_committed = status == 200 and body:find('"status":"committed"', 1, true)
+  if is_committed then
     committed = committed + 1
-  elseif status ~= 200 or not body:find('"item-unknown"', 1, true) then
+  elseif status ~= 200 or not body:find(expected_rejection, 1, true) then
     io.stderr:write(format("Unexpected response with status %d: %s\n", status, body))
     os.exit(1)
   end
@@ -107,6 +122,7 @@ function response(status, _, body)
   started_at = started_at or at
   if measured_from then
     measured = measured + 1
+    if is_committed then measured_committed = measured_committed + 1 end
     if at >= measured_from + seconds then measured_until = at end
   elseif at >= (measure_from or started_at + warm_up_seconds) then
     measured_from = at

@@ -21,6 +21,8 @@ export interface LoadOptions {
 export interface LoadResult {
   /** Responses per second in the measured period. */
   readonly perSecond: number
+  /** The share of these responses that report a commit, and not a rejection. */
+  readonly committedPercent: number
   /** The number of commands that were acknowledged as committed, including those before and after the measured period. */
   readonly committed: number
   readonly p50Ms: number
