@@ -11,7 +11,7 @@ import type { BoundTable } from './bound-table.ts'
 import { idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { readAheadOf } from './read-ahead.ts'
 import type { Filter } from './selection-filter.ts'
-import { type Change, type RowCount, type RowList, touches } from './selection-results.ts'
+import { type Change, type RowCount, RowList, touches } from './selection-results.ts'
 
 /** A wave with more different selections of one group and shape reads ahead at once, because each write would update them all. */
 const separateReadsMax = 8
@@ -55,6 +55,8 @@ export class CachedSelections {
   readonly #groups = new WeakMap<Filter, Group>()
   /** The requests that their read-ahead has not answered. */
   readonly #unanswered = new WeakSet<Filter>()
+  /** True once a list has had rows that a write cannot be matched to. */
+  #hasUnnamedRows = false
 
   constructor(table: BoundTable) {
     this.#table = table
@@ -97,6 +99,7 @@ export class CachedSelections {
   }
 
   store({ filter, aheadOf }: PlannedRead, result: RowList | RowCount, readAt: number): void {
+    this.#hasUnnamedRows ||= result instanceof RowList && result.hasUnnamedRows
     if (aheadOf === null) return void this.#groupOf(filter).exact.set(filter.text, { result, readAt })
     const [first] = aheadOf
     this.#groupOf(first).ahead.set(first.shape, { result: result as RowList, readAt, places: placesOf(filter, first) })
@@ -107,7 +110,7 @@ export class CachedSelections {
   apply(change: Change, lockedAt: number): Filter | null {
     let lost: Filter | null = null
     for (const index of this.#indexes.values()) {
-      if (change.isBlind && !touches(change, index.used)) continue
+      if (change.isBlind && !this.#hasUnnamedRows && !touches(change, index.used)) continue
       this.#keep(index, [change.before, change.after], ({ result, readAt }) => {
         const isKept = result.apply(change, lockedAt <= readAt)
         if (!isKept) lost = result.filter
@@ -171,5 +174,5 @@ function answerFrom(list: RowList, places: readonly number[], { tests, selection
     if (!own.covers(wanted)) return undefined
     if (own.text === wanted.text) unchecked.delete(wanted)
   }
-  return list.answer(selection.limit, [...unchecked])
+  return [...unchecked].every((test) => test.isComparable()) ? list.answer(selection.limit, [...unchecked]) : undefined
 }

@@ -208,7 +208,8 @@ export class CachedTable {
     const isUnlocked = row === null || !this.#table.isWritable
     if (isUnlocked) this.#readAt.set(id, wave)
     if (known !== null && !hasUnknown(known) && (!isUnlocked || areEqual(known as Row, row))) return
-    if (known !== null) this.evict(id)
+    // A list of a `readOnly` table may keep its own version of the row.
+    if (known !== null && this.#table.isWritable) this.evict(id)
     this.rows.set(id, row)
   }
 

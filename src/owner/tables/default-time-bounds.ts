@@ -3,14 +3,14 @@
  * certain to be later than an hour ago, which keeps a count of the last hour batched.
  */
 import type { Row } from '../../databases/contract.ts'
-import type { Selection } from '../../databases/selection-contract.ts'
+import type { Condition, Selection } from '../../databases/selection-contract.ts'
 import { type TimeDefault, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { PredictedRow } from './declared-table-registry.ts'
 
 /** Covers the lag of `insert-times.ts`, rounding, and a small step of the database's clock. */
-const marginMs = 2_000
+const marginMs = 500
 
 /** The predicted rows whose unknown times all come from their defaults. */
 const rowsWithDefaults = new WeakSet<PredictedRow>()
@@ -27,19 +27,19 @@ const plainClock = /^\(*(cast\()?\|(::timestamp(tz)?| as datetime)?(\(\d\))?\)*$
 /** Returns true if the column's default is the clock's time, and nothing else sets the column. */
 const defaultsToNow = ({ schema, computed }: BoundTable, column: string): boolean =>
   schema.timeDefaults?.some((each) => each.column === column && plainClock.test(each.parts.join('|'))) === true &&
-  isDate(schema.columns.get(column)?.type.store(new Date(marginMs))) &&
+  isDate(schema.columns.get(column)?.type.store(new Date('2000-01-01'))) &&
   !computed.includes(column)
 
-export function earliestDefaultOf(table: BoundTable, row: PredictedRow, column: string): Date | undefined {
-  const { clockUs } = table.insertTimes
-  if (clockUs === null || !rowsWithDefaults.has(row) || !defaultsToNow(table, column)) return undefined
-  return new Date(Math.floor(clockUs / 1_000) - marginMs)
-}
+const earliestMsOf = ({ insertTimes: { clockUs } }: BoundTable): number => Math.floor(clockUs / 1_000) - marginMs
 
-/** Each segment ends with a reading of the clock. So only an owner's first segment on a table needs this one. */
-export function readClockIfNeeded(table: BoundTable, selections: readonly Selection[]): Promise<void> | null {
-  const { insertTimes, isWritable, catalog, database, schema } = table
-  if (insertTimes.clockUs !== null || !isWritable) return null
-  if (!selections.some(({ conditions }) => conditions.some(({ column }) => defaultsToNow(table, column)))) return null
-  return catalog.verify(database, [schema]).then((clock) => void (insertTimes.clockUs = clock?.defaultUs ?? null))
+export const earliestDefaultOf = (table: BoundTable, row: PredictedRow, column: string): Date | undefined =>
+  rowsWithDefaults.has(row) && defaultsToNow(table, column) ? new Date(earliestMsOf(table)) : undefined
+
+/** Each segment ends with a reading of the clock. This takes another one, if the last is too old for one of the bounds. */
+export async function readClockIfNeeded(table: BoundTable, selections: readonly Selection[]): Promise<void> {
+  const isTooLate = ({ column, values: [bound] }: Condition): boolean =>
+    isDate(bound) && bound.getTime() >= earliestMsOf(table) - marginMs && defaultsToNow(table, column)
+  if (!table.isWritable || !selections.some(({ conditions }) => conditions.some(isTooLate))) return
+  const clock = await table.catalog.verify(table.database, [table.schema])
+  table.insertTimes.clockUs = clock?.defaultUs ?? 0
 }

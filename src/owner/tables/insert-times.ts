@@ -46,8 +46,8 @@ export async function passEarlierFloors(): Promise<void> {
 export class InsertTimes {
   /** The rows that the segment's write buffer has sent or is about to send, in any number of statements. */
   bufferedRows = 0
-  /** The latest reading of the clock that defaults use. */
-  clockUs: number | null = null
+  /** The latest reading of the clock that defaults use, or 0. */
+  clockUs = 0
   /** True while a command runs again after a refusal. */
   #isRerun = false
   /** The offset after the last accepted unbatched command. Null in a batched segment. */

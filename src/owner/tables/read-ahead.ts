@@ -3,34 +3,47 @@
  *
  * On a hot key, each command asks a little differently: it excludes the current leader, counts from the current time, or
  * takes the next free row. Reading exactly those rows would cost one round trip for each command. So a *read-ahead* has more
- * rows, and keeps only the conditions that cover all requests so far.
+ * rows, and conditions that cover all requests so far.
  */
 import type { Condition } from '../../databases/selection-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { findRowsMax } from './read-arguments.ts'
-import { Filter } from './selection-filter.ts'
+import { Filter, type Test } from './selection-filter.ts'
 
 /** The further rows of a group's first read-ahead in a segment, of its second, and so on. */
 const extraRows = [32, 128, 512, 2_048]
 /** A time that moves is taken to follow the clock, which moves less than this during a segment. */
 const clockLeadMs = 3_000
 
-/** `earlierCount` is the number of read-aheads for this group and shape. Returns null if another one would not help. */
+/**
+ * `earlierCount` is the number of read-aheads for this group and shape. Returns null if another one would not help, or
+ * would lock rows that are unrelated to the requests.
+ */
 export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCount: number): Filter | null {
-  const [{ table, kind, selection, tests }] = requests
+  const [first] = requests
+  const { table, kind, selection } = first
   const extra = extraRows[earlierCount]
   const limit = requests.reduce((most, each) => Math.max(most, each.selection.limit), 0)
   const hasLimit = limit <= findRowsMax
-  if (extra === undefined || (!hasLimit && requests.every(({ text }) => text === requests[0].text))) return null
-  const coversAll = (place: number, test = tests[place]): boolean =>
-    requests.every((each) => test?.covers(each.tests[place] as typeof test) === true)
-  const conditions = selection.conditions.flatMap((condition, place) => {
-    if (coversAll(place)) return condition
-    const wider = withLead(condition)
-    return coversAll(place, new Filter(table, kind, { ...selection, conditions: [wider] }).tests[0]) ? wider : []
-  })
-  const after = selection.after !== null && coversAll(tests.length - 1) ? selection.after : null
-  return new Filter(table, kind, { conditions, order: selection.order, after, limit: hasLimit ? limit + extra : 4 * extra })
+  if (extra === undefined || (!hasLimit && requests.every(({ text }) => text === first.text))) return null
+  const testOf = ({ tests }: Filter, place: number): Test => tests[place] as Test
+  const coversAll = (test: Test, place: number): boolean => requests.every((each) => test.covers(testOf(each, place)))
+
+  /** Returns a condition that covers those of all requests at this place, or null. */
+  function covering(condition: Condition, place: number): Condition | null {
+    if (coversAll(testOf(first, place), place)) return condition
+    const wider = new Filter(table, kind, { ...selection, conditions: [withLead(condition)] })
+    if (coversAll(testOf(wider, 0), place)) return withLead(condition)
+    const widest = requests.reduce((best, each) => (testOf(each, place).covers(testOf(best, place)) ? each : best))
+    return hasLimit && coversAll(testOf(widest, place), place) ? (widest.selection.conditions[place] as Condition) : null
+  }
+
+  const conditions = selection.conditions.map(covering)
+  const dropsRange = selection.conditions.some(({ operator }, place) => conditions[place] === null && operator !== '<>')
+  const dropsAfter = selection.after !== null && !coversAll(testOf(first, conditions.length), conditions.length)
+  if (kind === 'find' && (dropsRange || dropsAfter)) return null
+  const kept = conditions.filter((condition) => condition !== null)
+  return new Filter(table, kind, { ...selection, conditions: kept, limit: hasLimit ? limit + extra : 4 * extra })
 }
 
 function withLead(condition: Condition): Condition {

@@ -37,14 +37,19 @@ export const countSelection = (context: CallContext, where: unknown = {}): Selec
 export function findSelection(context: CallContext, where: unknown, options: unknown = {}): Selection {
   const conditions = conditionsOf(context, where)
   if (!hasFields(options)) throw context.misuse(`needs its options as an object such as { limit: 10 }, not ${describeType(options)}.`)
-  const { orderBy, limit, after = null, ...others } = options
+  const { orderBy, limit, after, ...others } = options
   const [other] = Object.keys(others)
   if (other !== undefined) throw context.misuse(`has no option '${other}'. It takes orderBy, limit and after.`)
   if (limit !== undefined && !(Number.isInteger(limit) && Number(limit) >= 0 && Number(limit) <= findRowsMax))
     throw context.misuse(`needs a limit from 0 to ${findRowsMax}, not ${typeof limit === 'number' ? limit : describeType(limit)}.`)
   if (conditions.length === 0 && limit === undefined) throw context.misuse('needs at least one column, or a limit.')
-  const order = orderBy === undefined && limit === undefined && after === null ? [] : orderOf(context, orderBy ?? [])
-  return { conditions, order, after: after === null ? null : positionOf(context, order, after), limit: Number(limit ?? findRowsMax + 1) }
+  const order = orderBy === undefined && limit === undefined && after === undefined ? [] : orderOf(context, orderBy ?? [])
+  return {
+    conditions,
+    order,
+    after: after === undefined ? null : positionOf(context, order, after),
+    limit: Number(limit ?? findRowsMax + 1),
+  }
 }
 
 function conditionsOf(context: CallContext, where: unknown): Condition[] {
@@ -92,6 +97,8 @@ function orderOf(context: CallContext, orderBy: unknown): OrderColumn[] {
 }
 
 function positionOf(context: CallContext, order: readonly OrderColumn[], after: unknown): Row {
+  // Null usually comes from `get`, for a row that was deleted. Starting again would repeat the first page.
+  if (after === null) throw context.misuse('got null as after. Pass the last row of the previous page, or undefined for the first page.')
   const names = order.map(({ column }) => context.nameOf(column))
   if (!hasFields(after) || names.some((name) => after[name] === undefined))
     throw context.misuse(`needs the last row of the previous page as after, with ${names.join(' and ')}.`)

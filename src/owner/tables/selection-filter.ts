@@ -16,6 +16,8 @@ export interface Test {
   passes(row: PredictedRow): boolean | null
   /** Returns true if every row that passes `other` passes this test. Both have the same place in the same shape. */
   covers(other: Test): boolean
+  /** Returns false if the database may refuse the test's values, even if there is no row to compare. */
+  isComparable(): boolean
 }
 
 export class Filter {
@@ -116,6 +118,11 @@ class ConditionTest implements Test {
     return difference !== null && (operator.startsWith('>') ? difference >= 0 : difference <= 0)
   }
 
+  isComparable(): boolean {
+    const { column, values } = this.#condition
+    return values.every((value) => compareValues(this.#table, column, value, value) === 0)
+  }
+
   #isListed(value: NonNull): boolean | null {
     const column = this.#table.schema.columns.get(this.#condition.column)
     this.#folded ??= new Set(this.#condition.values.map((each) => foldedValue(column, each)))
@@ -149,5 +156,9 @@ class AfterTest implements Test {
 
   covers(other: AfterTest): boolean {
     return other.text === this.text || (this.#compare(other.#position) ?? -1) >= 0
+  }
+
+  isComparable(): boolean {
+    return this.#compare(this.#position) === 0
   }
 }

@@ -65,7 +65,7 @@ export function readSelections(
   const sent = statements.map((reads) => (isCount(reads[0]) ? count(reads) : list(reads)))
   const clock = readClockIfNeeded(
     table,
-    statements.map(([{ filter }]) => filter.selection),
+    planned.map(({ filter }) => filter.selection),
   )
-  return clock === null ? sent : [...sent, clock.then(() => () => 0)]
+  return [...sent, clock.then(() => () => 0)]
 }

@@ -43,7 +43,7 @@ export function withChanges(
   stored: readonly PredictedRow[] | number,
   writes: readonly Write[],
   limit: number,
-  storedRowOf: (id: string) => PredictedRow | undefined,
+  storedRowOf: (id: string) => PredictedRow | null | undefined,
 ): readonly PredictedRow[] | number | undefined {
   const result =
     typeof stored === 'number' ? new RowCount(filter, stored) : new RowList(filter, stored, stored.length === filter.selection.limit)
@@ -103,6 +103,10 @@ export class RowList {
     this.#rows = [...rows]
   }
 
+  get hasUnnamedRows(): boolean {
+    return this.#byId === null
+  }
+
   has(id: string): boolean {
     return this.#byId?.has(id) ?? true
   }
@@ -131,8 +135,8 @@ export class RowList {
     if (this.#byId === null) return false
     const listed = this.#byId.get(id)
     if (!touches(change, this.#columns)) {
-      if (listed !== undefined && !isBlind && after !== null) this.#replace(id, listed, this.#rows.indexOf(listed), after)
-      return true
+      if (listed !== undefined) this.#replace(id, listed, this.#rows.indexOf(listed), after)
+      return listed === undefined || !isBlind
     }
     const belongs = this.#belongs(after)
     if (belongs === null || (belongs && isBlind)) return false

@@ -1,11 +1,65 @@
 /** Tests `find` and `count` on SQLite, and the checks of their arguments. */
-import { describe, expect, it } from 'vitest'
-import type { Step } from '../../../test/support/tables.ts'
-import { accept } from '../../index.ts'
-import { startItems } from './test-support/conformance.ts'
+import { describe, expect, it, vi } from 'vitest'
+import { afterTest } from '../../../test/support/apps.ts'
+import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { accept, table } from '../../index.ts'
+import { CostAccounting } from '../costs/handler-time-accounting.ts'
+import { CachedTable } from './cached-table.ts'
+import { count, items, startItems } from './test-support/conformance.ts'
 import { selectionsOn } from './test-support/selection-conformance.ts'
 
 describe('on SQLite', () => selectionsOn('sqlite'))
+
+describe('a list', () => {
+  it('follows the writes to its rows if only the database can compare one of their keys', async () => {
+    const { handle } = await openDatabase(
+      'sqlite',
+      "create table member (name text unique, team integer, points integer); insert into member values (null, 1, 0), ('ann', 1, 0)",
+    )
+    const club = await startSteps({ members: table(handle, 'member').key('name') })
+    const score: Step = async ({ members }) => {
+      const [, { points }] = await members.find({ team: 1 })
+      members.update('ann', { points: points + 1 })
+      return accept(points)
+    }
+    expect(await club.batch(score, score, score)).toEqual([0, 1, 2])
+  })
+
+  it('of a readOnly table stays while another list gets a newer version of its row', async () => {
+    const { handle } = await openDatabase('sqlite', items)
+    const shop = await startSteps({ item: table(handle, 'item', { readOnly: true }).key('id') })
+    let version = 0
+    const { storeFound } = CachedTable.prototype
+    const store = vi.spyOn(CachedTable.prototype, 'storeFound').mockImplementation(function (this: CachedTable, rows, wave) {
+      return storeFound.call(this, wave > 9 ? rows : rows.map((row) => ({ ...row, n: ++version })), wave)
+    })
+    afterTest(() => store.mockRestore())
+    await shop.batch(async ({ item }) => void (await Promise.all([item.find({ tag: 'b' }), item.find({ tag: 'b' }, { limit: 1 })])))
+    expect(store).toHaveBeenCalledTimes(2)
+  })
+})
+
+describe('a rerun that shares its wave with later commands', () => {
+  it('keeps its signal when one of them times out', async () => {
+    const shop = await startItems('sqlite', '', { handlerTimeoutMs: 300 })
+    const counts: Step = async ({ item }, { signal }) => {
+      const found = await item.count({ id: { gt: (await item.get(1)).n } })
+      signal.throwIfAborted()
+      return accept(found)
+    }
+    const hangs: Step = async ({ item }) => (await item.get(1)).n === 0 || new Promise(() => undefined)
+    expect(await shop.batch(count, counts, hangs)).toEqual([0, 2, expect.stringContaining('handler-timeout')])
+  })
+
+  it('is not reported as a fallback', async () => {
+    const shop = await startItems('sqlite')
+    const recordFallback = vi.spyOn(CostAccounting.prototype, 'recordFallback')
+    afterTest(() => recordFallback.mockRestore())
+    await shop.batch(count, count)
+    await shop.batch(async ({ item }) => void ((await item.get(1)) && (await item.find({ tag: 'a' }))))
+    expect(recordFallback).not.toHaveBeenCalled()
+  })
+})
 
 describe('the arguments of find', () => {
   it('are refused with their cause, rather than ignored', async () => {
@@ -29,6 +83,7 @@ describe('the arguments of find', () => {
       [{ n: 1 }, { orderBy: 'n' }, 'needs orderBy as an object'],
       [{ n: 1 }, { orderBy: { n: 'DESC' } }, 'needs orderBy as an object'],
       [{ n: 1 }, { orderBy: { tags: 'asc' } }, "did you mean 'tag'"],
+      [{ n: 1 }, { after: null }, 'or undefined for the first page'],
       [{ n: 1 }, { orderBy: { tag: 'asc' }, after: { id: 1 } }, 'with tag and id'],
     ]
     const steps = refusals.map(

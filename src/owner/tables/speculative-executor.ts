@@ -81,7 +81,7 @@ export class TableSegment {
    * The abort controllers for command handlers, keyed by timeout. Handlers with the same timeout share a signal until
    * it aborts, because creating a signal costs as much as running a handler whose rows are all cached.
    */
-  readonly #controllers = new Map<number, AbortController>()
+  #controllers = new Map<number, AbortController>()
   #respeculations = 0
   #yieldAt = performance.now() + blockingMsMax
   #resolveWait: (() => void) | null = null
@@ -129,8 +129,10 @@ export class TableSegment {
         const respeculations = this.#respeculations
         run = (await this.#runTogether(commands, [index], () => this.#speculateAgain(commands, runs, index + 1)))[0] as SpeculativeRun
         isValid = run.isCurrent
-        if (this.cache.waves > waves) host.costs.recordFallback(command, cause ?? dependentRead)
-        tookOtherPath ||= this.cache.waves > waves && cause === null && this.#respeculations === respeculations
+        // A wave that all later commands share is no cost of this command.
+        if (this.cache.waves === waves || (cause === null && this.#respeculations > respeculations)) continue
+        host.costs.recordFallback(command, cause ?? dependentRead)
+        tookOtherPath ||= cause === null
       }
       if (run.fallback !== null) {
         host.mustRunAlone(command, run.fallback)
@@ -207,10 +209,13 @@ export class TableSegment {
         const isWave = reading.length > 0 || needsWave
         if (mayShare && isWave && this.cache.hasRequestedSelections) {
           mayShare = false
-          // The time of the later handlers must not count against this one.
+          // Neither the time nor a timeout of the later handlers may affect this one.
           for (const stop of stopTimers ?? []) stop()
           stopTimers = null
+          const controllers = this.#controllers
+          this.#controllers = new Map()
           await runLater?.()
+          this.#controllers = controllers
           continue
         }
         // Do not start the handlers' timeouts during their first round trip to the database. That round trip also sends the

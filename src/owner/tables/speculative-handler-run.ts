@@ -274,16 +274,19 @@ export class SpeculativeRun extends TableAccess {
       const storedIds = new Set(rowsIn(stored).map((row) => idOf(table, table.key, row)))
       for (const row of result) {
         const id = idOf(table, table.key, row) as string
-        if (!storedIds.has(id) && this.#receivedRow(lookup, id) === undefined) this.#recordOwnRow(table, row)
+        if (!storedIds.has(id) && !this.#receivedRow(lookup, id)) this.#recordOwnRow(table, row)
       }
     }
     if (result.length > findRowsMax) return this.fail(tooManyRows(table.schema.name, filter.selection))
     return result.slice(0, limit).map((row) => this.#copyOf(table, row))
   }
 
-  /** Returns the stored row with this id, if it is in the result of the lookup or was locked by an earlier read of this run. */
-  #receivedRow(current: Lookup, id: string): PredictedRow | undefined {
-    const row = this.#cache.rowOf(current.table, id)
+  /** Returns the stored row with this id, or null for none, if this run has read it and no other transaction can have changed it since. */
+  #receivedRow(current: Lookup, id: string): PredictedRow | null | undefined {
+    const { table } = current
+    if (table.isSerializable && this.#reads.some(({ lookup, found }) => found === null && lookup.table === table && lookup.id === id))
+      return null
+    const row = this.#cache.rowOf(table, id)
     const hasRow = ({ lookup, found }: Read): boolean =>
       (found === row || (Array.isArray(found) && found.includes(row))) &&
       (current.kind === 'find' || this.#cache.lockWaveOf(lookup, found as LookupResult) <= current.after)

@@ -3,6 +3,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { afterTest } from '../../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../../test/support/tables.ts'
 import { accept, reject, table } from '../../../index.ts'
+import { InsertTimes } from '../insert-times.ts'
 import { RowCache } from '../row-cache.ts'
 
 const commandCount = 150
@@ -135,7 +136,46 @@ export function selectionsOn(engine: Engine): void {
       expect(await auction.batch(count, ...steps.flatMap((step) => [step, count]))).toEqual([2, null, 1, null, 1, null, 2])
     })
 
-    it.skipIf(engine === 'sqlite')('does not take a default time to be later than a time in the future', async () => {
+    it('applies a write to an unread row to many different counts', async () => {
+      const auction = await startAuction(engine, 3)
+      const counts = range(10).map(
+        (index): Step =>
+          async ({ bids }) =>
+            accept(await bids.count({ lot: 1, amount: { gt: 20 - index } })),
+      )
+      expect(await auction.batch(({ bids }) => bids.update(1, { amount: 100 }), ...counts)).toEqual([null, ...Array(10).fill(1)])
+    })
+
+    it(
+      'reads no unrelated rows ahead, which another program may have locked',
+      async () => {
+        const auction = await startAuction(engine, 30)
+        await auction.runExternal('begin')
+        await auction.runExternal('select * from bid where id = 1 for update')
+        const wheres = range(10).flatMap((index) => [{ id: { in: [10 + index, 20] } }, { id: { gte: 10 + index, lt: 12 + index } }])
+        expect(await auction.batch(async ({ bids }) => void (await Promise.all(wheres.map(bids.find, bids))))).toEqual([null])
+      },
+      30_000,
+    )
+
+    it('reads the clock again for a recent bound', async () => {
+      const auction = await startAuction(engine)
+      const limited =
+        (id: number): Step =>
+        async ({ bids }, { acceptedAt }) => {
+          const count = await bids.count({ placed: { gt: new Date(acceptedAt - 60_000) } })
+          bids.insert({ id, lot: 1, amount: 1 })
+          return accept(count)
+        }
+      const advance = vi.spyOn(InsertTimes.prototype, 'advance')
+      afterTest(() => advance.mockRestore())
+      await auction.batch(limited(100))
+      for (const times of advance.mock.contexts as InsertTimes[]) times.clockUs -= 3_600e6
+      expect(await auction.batch(...range(8).map(limited))).toEqual(range(8).map((index) => index + 1))
+      expect(auction.waves()).toBe(1)
+    })
+
+    it('does not take a default time to be later than a time in the future', async () => {
       const auction = await startAuction(engine)
       const counts: Step = async ({ bids }) =>
         accept(await Promise.all([-60_000, 60_000].map((ms) => bids.count({ placed: { gt: new Date(startedAt + ms) } }))))
