@@ -146,17 +146,16 @@ export function selectionsOn(engine: Engine): void {
       expect(await auction.batch(({ bids }) => bids.update(1, { amount: 100 }), ...counts)).toEqual([null, ...Array(10).fill(1)])
     })
 
-    it(
-      'reads no unrelated rows ahead, which another program may have locked',
-      async () => {
-        const auction = await startAuction(engine, 30)
-        await auction.runExternal('begin')
-        await auction.runExternal('select * from bid where id = 1 for update')
-        const wheres = range(10).flatMap((index) => [{ id: { in: [10 + index, 20] } }, { id: { gte: 10 + index, lt: 12 + index } }])
-        expect(await auction.batch(async ({ bids }) => void (await Promise.all(wheres.map(bids.find, bids))))).toEqual([null])
-      },
-      30_000,
-    )
+    // SQLite has no row locks, and its default times are text.
+    if (engine === 'sqlite') return
+
+    it('reads no unrelated rows ahead, which another program may have locked', { timeout: 30_000 }, async () => {
+      const auction = await startAuction(engine, 30)
+      await auction.runExternal('begin')
+      await auction.runExternal('select * from bid where id = 1 for update')
+      const wheres = range(10).flatMap((index) => [{ id: { in: [10 + index, 20] } }, { id: { gte: 10 + index, lt: 12 + index } }])
+      expect(await auction.batch(async ({ bids }) => void (await Promise.all(wheres.map(bids.find, bids))))).toEqual([null])
+    })
 
     it('reads the clock again for a recent bound', async () => {
       const auction = await startAuction(engine)
