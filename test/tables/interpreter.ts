@@ -62,7 +62,7 @@ export type Where = Readonly<Record<string, SqlValue | Partial<Record<Operator, 
 export interface FindOptions {
   readonly orderBy?: Order | Order[number]
   readonly limit?: number
-  readonly after?: Row | null
+  readonly after?: Row | undefined
 }
 export interface ListReader {
   find(where: Where, options?: FindOptions): Promise<readonly Row[]>
