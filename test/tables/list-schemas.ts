@@ -170,12 +170,15 @@ export const listSchemas = {
         `create table plain_log (id integer primary key, ${common}, created ${plain} default ${now})`,
       ],
       tables: {
-        event: list({
-          zoned: instants,
-          plain: instants,
-          coarse: instants,
-          day: ['1999-12-31', '2026-10-31', '2026-11-01', '2026-11-02', null],
-        }),
+        event: list(
+          {
+            zoned: instants,
+            plain: instants,
+            coarse: instants,
+            day: ['1999-12-31', '2026-10-31', '2026-11-01', '2026-11-02', null],
+          },
+          { coarse: ['coarse'] },
+        ),
         zoned_log: stamped,
         plain_log: stamped,
       },

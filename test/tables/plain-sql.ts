@@ -8,7 +8,15 @@ import { byEngine, type Declaration } from './schemas.ts'
 
 const signs: Readonly<Record<string, string>> = { is: '=', not: '<>', gt: '>', gte: '>=', lt: '<', lte: '<=' }
 
-export function plainSqlReader(engine: Engine, database: ReadDatabase, table: string, { key, amounts = {} }: Declaration): ListReader {
+const withoutMicroseconds = (value: SqlValue | readonly SqlValue[]): SqlValue | readonly SqlValue[] =>
+  Array.isArray(value) ? (value.map(withoutMicroseconds) as SqlValue[]) : value instanceof Date ? new Date(value.getTime()) : value
+
+export function plainSqlReader(
+  engine: Engine,
+  database: ReadDatabase,
+  table: string,
+  { key, amounts = {}, coarse = [] }: Declaration,
+): ListReader {
   const of = byEngine(engine)
 
   function literal(column: string, value: SqlValue): string {
@@ -29,7 +37,7 @@ export function plainSqlReader(engine: Engine, database: ReadDatabase, table: st
   const conditionsOf = (where: Where): string[] =>
     Object.entries(where).flatMap(([column, value]) =>
       Object.entries(value?.constructor === Object ? value : { is: value }).map(([operator, operand]) =>
-        comparison(column, operator, operand),
+        comparison(column, operator, coarse.includes(column) && !/^[gl]t/.test(operator) ? withoutMicroseconds(operand) : operand),
       ),
     )
 

@@ -23,6 +23,8 @@ export interface Declaration {
   readonly bounds?: Choices
   /** The columns that the engine can sort, but refuses to compare with a bound or with `after`. */
   readonly unbounded?: readonly string[]
+  /** The columns of milliseconds. A write and a test for equality both drop the microseconds of a date, but a bound keeps them. */
+  readonly coarse?: readonly string[]
   /** The column whose default is the current time, which differs between runs. `isDistinct` means that no two rows get the same time. */
   readonly clock?: { readonly column: string; readonly isDistinct: boolean }
 }
