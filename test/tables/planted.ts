@@ -108,7 +108,7 @@ export const listFaults: readonly Fault[] = [
     9,
     () => vi.spyOn(results, 'withChanges').mockImplementation((_, stored) => stored),
   ],
-  ['an order that ignores the collation', 'lists of text', 11, () => changeTypes(() => ({ rank: (value) => value as string }))],
+  ['an order that ignores the collation', 'lists of text', 13, () => changeTypes(() => ({ rank: (value) => value as string }))],
   ['an inclusive bound that every mode treats as exclusive', 'lists of numbers', 5, excludeLowerBounds],
 ]
 
