@@ -97,13 +97,17 @@ class Mapping {
     return column?.property === property ? column : undefined
   }
 
-  /** Returns undefined if the column is hidden, or if its property is taken by a listed column. */
+  /** Returns undefined if the column is hidden or `needsListing`, or if its property is taken by a listed column. */
   ofColumn(name: string): MappedColumn | undefined {
     const known = this.#byName.get(name)
-    if (known !== undefined || this.#hidesOthers) return known
-    const camelCase = this.#isSnakeCase ? toCamelCase(name) : name
-    const property = this.#nameOf(camelCase) === name ? camelCase : name
+    if (known !== undefined || this.#hidesOthers || this.needsListing(name)) return known
+    const property = this.#isSnakeCase ? toCamelCase(name) : name
     return this.#byProperty.has(property) ? undefined : this.#add(property, name, {})
+  }
+
+  /** Returns true if rows should have the column, but the casing leads from no property to its name. */
+  needsListing(name: string): boolean {
+    return !this.#hidesOthers && !this.#byName.has(name) && this.#nameOf(name) !== name
   }
 
   /** Returns the end of an error message about the table. `names` are the table's columns, if they are known. */

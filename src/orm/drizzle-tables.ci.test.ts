@@ -126,6 +126,12 @@ for (const { engine, title, isMissing } of ormEngines) {
           .$defaultFn(() => `id${++made}`),
         likes: int().$defaultFn(() => 0),
         version: int().$onUpdate(() => ++touched),
+        ...(engine === 'sqlite' && {
+          sent: int().default(0),
+          both: int()
+            .default(1)
+            .$defaultFn(() => 2),
+        }),
       })
       const { handle, connect } = await open(engine, createSql(engine, 'note', note))
       const shop = await startSteps({ note: tableOf(handle, note) as Untyped })
@@ -198,13 +204,13 @@ describe.skipIf(ormEngines[1]?.isMissing)('tableOf', () => {
       pg.primaryKey({ columns: [columns.lotNumber, columns.who] }),
     ])
     const view = sale.view('open').as((builder) => builder.select({ shortURL: lot.shortURL, closes: lot.closesAt }).from(lot))
-    const log = pg.pgTable('log', { id: pg.bigserial({ mode: 'bigint' }).primaryKey(), line: pg.text() })
+    const log = pg.pgTable('log', { id: pg.bigserial({ mode: 'bigint' }).primaryKey(), line: pg.text(), token: pg.uuid().defaultRandom() })
     const { handle, runExternal } = await open(
       'postgres',
       `create schema sale;
       create table sale.lot (lot_id uuid primary key, short_url text unique, ends timestamptz, updated_at timestamp default now());
       create table sale.watch (who text, lot_number bigint, primary key (lot_number, who));
-      create table log (id bigserial primary key, line text);
+      create table log (id bigserial primary key, line text, token uuid unique);
       create view sale.open as select short_url, ends from sale.lot`,
     )
     const options = { casing: 'snake_case' } as const
@@ -215,6 +221,7 @@ describe.skipIf(ormEngines[1]?.isMissing)('tableOf', () => {
       open: tableOf(handle, view, options).key('shortURL'),
       log: tableOf(handle, log),
       lines: tableOf(handle, log, { key: false }),
+      byToken: tableOf(handle, log).key('token'),
     })
     expect(
       await shop.batch(
@@ -239,6 +246,7 @@ describe.skipIf(ormEngines[1]?.isMissing)('tableOf', () => {
     ])
     expect(await shop.batch(async ({ open }) => accept(await open.get('a')))).toEqual([{ shortURL: 'a', closes: '2026-01-01 00:00:00+00' }])
     expect(await runExternal('select line from log')).toEqual([{ line: 'a' }])
+    expect(await shop.batch(({ byToken }) => byToken.insert({ line: 'b' }))).toEqual([null])
   })
 })
 

@@ -11,6 +11,7 @@ import type { OrmEngine } from '../databases/orm-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkOptions } from '../std/options/arguments.ts'
 import { type Conversion, conversionOf, type DrizzleColumn } from './drizzle-values.ts'
+import { drizzleMajorVersion } from './drizzle-version.ts'
 import { engineOf } from './session.ts'
 
 export interface TableOfOptions<R = Record<string, unknown>> extends Pick<TableOptions<R>, 'readOnly' | 'triggersSet'> {
@@ -87,24 +88,26 @@ export function tableOf(database: DatabaseHandle, source: Source, options: Table
     throw new HeadraceError('option-invalid', `casing of table '${name}' must be 'snake_case' or 'camelCase'.`)
   if (wantsKey !== undefined && wantsKey !== false)
     throw new HeadraceError('option-invalid', `key of table '${name}' can only be false. To choose a key, call .key() on the result.`)
-  const entries = Object.entries(columns).map(([property, column]): [string, ColumnOptions] => {
-    const conversion = conversionOf(engine, column)
-    const isKey = wantsKey !== false && key?.includes(property) === true
-    const columnName = column.keyAsName === true && casing !== undefined ? inCasing(column.name, casing) : column.name
-    return [property, { name: columnName, ...conversion, ...defaultsOf(engine, column, conversion, isKey) }]
-  })
-  const declared = table<Record<string, unknown>>(database, schema === undefined ? name : `${schema}.${name}`, {
-    ...(key === null && { readOnly: true }),
-    ...others,
-    columns: Object.fromEntries(entries),
-    hideOtherColumns: true,
-  })
-  const [first, ...rest] = wantsKey === false ? [] : (key ?? [])
+  const primaryKey = wantsKey === false ? [] : (key ?? [])
+  const declare = (keys: readonly string[]) => {
+    const entries = Object.entries(columns).map(([property, column]): [string, ColumnOptions] => {
+      const conversion = conversionOf(engine, column)
+      const columnName = column.keyAsName === true && casing !== undefined ? inCasing(column.name, casing) : column.name
+      return [property, { name: columnName, ...conversion, ...defaultsOf(engine, column, conversion, keys.includes(property)) }]
+    })
+    return table<Record<string, unknown>>(database, schema === undefined ? name : `${schema}.${name}`, {
+      ...(key === null && { readOnly: true }),
+      ...others,
+      columns: Object.fromEntries(entries),
+      hideOtherColumns: true,
+    })
+  }
+  const [first, ...rest] = primaryKey
   const isKeyless = first === undefined || (rest.length === 0 && isMistakenForId(engine, columns, first))
   const stamp = Object.keys(columns).find((property) => /^timestamp/i.test(columns[property]?.getSQLType() ?? ''))
   const checks = engine === 'mysql' && stamp !== undefined && sessionsInUtc !== true ? { findProblem: zoneCheckOf(stamp) } : {}
-  const withKey = (...names: [string, ...string[]]) => Object.freeze({ ...declared.key(...names), ...checks })
-  return Object.freeze({ ...(isKeyless ? declared : withKey(first, ...rest)), ...checks, key: withKey })
+  const withKey = (...names: [string, ...string[]]) => Object.freeze({ ...declare([...primaryKey, ...names]).key(...names), ...checks })
+  return Object.freeze({ ...(isKeyless ? declare(primaryKey) : withKey(first, ...rest)), ...checks, key: withKey })
 }
 
 /** Drizzle takes the text of a MySQL `timestamp` for UTC, but the server converts it with the time zone of the session. */
@@ -166,7 +169,10 @@ function defaultsOf(engine: OrmEngine, column: DrizzleColumn, { fromDatabase }: 
   const hasDefault = engine === 'sqlite' ? (column.default ?? null) !== null : Boolean(column.default)
   // The row cache needs the key of a new row.
   const isRandomKey = isKey && isSQLWrapper(column.default) && randomUuidSql.test(sqlTextOf(column.default))
-  const onInsert = evaluated(column.defaultFn) ?? (isRandomKey ? () => randomUUID() : hasDefault ? undefined : onUpdate)
+  // On SQLite, Drizzle sends a default itself, and before 1.0 prefers it to `$defaultFn`.
+  const isSent = engine === 'sqlite' && hasDefault && (column.defaultFn === undefined || drizzleMajorVersion() === 0)
+  const sent = isSQLWrapper(column.default) ? undefined : () => column.default
+  const onInsert = (isSent ? sent : evaluated(column.defaultFn)) ?? (isRandomKey ? () => randomUUID() : hasDefault ? undefined : onUpdate)
   return { ...(onInsert && { default: onInsert }), ...(onUpdate && { onUpdate }) }
 }
 

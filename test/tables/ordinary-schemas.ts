@@ -142,6 +142,38 @@ export function describeOrdinarySchemas(engine: Engine): void {
     })
   })
 
+  if (engine === 'sqlite')
+    it('adds to a timestamp that is an integer, and leaves a text to the database', async () => {
+      const lot = ['create table lot (id integer primary key, ends timestamp)', "insert into lot values (1, 1000), (2, '2026-01-01')"]
+      const { batch } = await start(engine, lot, ['lot'])
+      const extend =
+        (id: number): Step =>
+        async ({ lot }) => {
+          const { ends } = await lot.get(id)
+          lot.add(id, { ends: 5 })
+          return accept(ends)
+        }
+      expect(await batch(extend(1), extend(1))).toEqual({ outcomes: [1000, 1005], reasons: [] })
+      expect((await batch(extend(2), extend(2))).outcomes).toEqual(['2026-01-01', 2031])
+    })
+
+  if (engine === 'postgres')
+    it('predicts a long array under a GIN index, and refuses to compare money with a finer value', async () => {
+      const lot = `create table lot (id integer primary key, tags text[], price money); create index on lot using gin (tags);
+      insert into lot values (1, null, 1.01)`
+      const { batch } = await start(engine, [lot], ['lot'])
+      const tags = `{${Array(100).fill('antique')}}`
+      const readTags: Step = async ({ lot }) => accept((await lot.get(1)).tags)
+      expect(await batch(readTags, ({ lot }) => lot.update(1, { tags }), readTags)).toEqual({ outcomes: [null, null, tags], reasons: [] })
+      const counts = [1, '1.000', 1.005, '$1.005'].map(
+        (gt): Step =>
+          async ({ lot }) =>
+            accept(await lot.count({ price: { gt } })),
+      )
+      const refused = expect.stringContaining('has 2 decimal places')
+      expect((await batch(...counts)).outcomes).toEqual([1, 1, refused, refused])
+    })
+
   describeKeyRemedies(engine)
   if (engine === 'postgres') describeBypass()
 }

@@ -58,9 +58,9 @@ const arrays = (elements: fc.Arbitrary<NonNull>): Values => ({
 const times = (textOf: (date: Date) => string): Values => {
   const dates = (min: number, max: number) =>
     fc
-      .tuple(fc.integer({ min, max }), fc.oneof(fc.nat(999), fc.constantFrom(5, 50, 499, 500, 999)))
+      .tuple(fc.integer({ min, max }), fc.oneof(fc.nat(999), fc.constantFrom(0, 5, 50, 499, 500, 999)))
       .map(([seconds, ms]) => new Date(seconds * 1_000 + ms))
-      .chain((date) => fc.constantFrom<NonNull>(date, textOf(date)))
+      .chain((date) => fc.constantFrom<NonNull>(date, textOf(date), textOf(date).replace('.000', '')))
   const texts = ['2026-02-30T00:00:00.000Z', '2026-01-01T00:00:00.000+02:00', '2026-01-01 00:00:00.0005', '2026-01-01', '12', '1e3', '1e-3']
   return {
     ordinary: dates(1e9, 2e9),
@@ -90,7 +90,18 @@ const floats: Values = {
 }
 
 const columns: Record<Engine, Record<string, Values>> = {
-  sqlite: { datetime: isoTimes, jsonb: { ...json, ordinary: json.ordinary.map((each) => `[${each}]`) } },
+  sqlite: {
+    'decimal(8,2)': {
+      ordinary: fc.oneof(
+        cents,
+        fractions,
+        cents.map((each) => (each * 1.1).toFixed(3)),
+      ),
+      unusual: decimals.ordinary,
+    },
+    datetime: isoTimes,
+    jsonb: { ...json, ordinary: json.ordinary.map((each) => `[${each}]`) },
+  },
   postgres: {
     jsonb: json,
     json,
@@ -110,6 +121,7 @@ const columns: Record<Engine, Record<string, Values>> = {
   },
   mariadb: {
     json,
+    tinyblob: { ordinary: fc.uint8Array(), unusual: fc.uint8Array({ minLength: 254, maxLength: 257 }) },
     float: floats,
     'decimal(8,2)': decimals,
     'decimal(65,30)': decimals,
@@ -130,6 +142,7 @@ const defaults: Record<Engine, readonly string[]> = {
     '"Mood"[] default array[]::"Mood"[]',
     `"Mood" default 'calm'`,
     'real default 0.1',
+    "char(4) default 'USD'",
     'double precision default -1.05',
     'numeric(65,30) default 0',
   ],
@@ -138,7 +151,10 @@ const defaults: Record<Engine, readonly string[]> = {
     'json default (json_array())',
     'json default (json_object())',
     "enum('calm', 'wild') default 'wild'",
-    'float default 0.1',
+    'float default 0',
+    "json default '{}' comment 'it''s'",
+    "varchar(20) default 'a COMMENT b'",
+    "enum('in progress') default 'in progress'",
     'double default 0.05',
     'decimal(65,30) default 0',
   ],
@@ -195,6 +211,13 @@ export function describeStoredValues(engine: Engine): void {
       await database.deleteIn('a', 'id', ids)
     }
   })
+
+  if (engine === 'mariadb')
+    it('does not predict a default that the catalog has rounded', async () => {
+      const types = ['float default 99999.99', 'float default 1234567', 'float default 0.9999999', 'double default 0.10000000000000002']
+      const { columns: described } = await open(engine, types)
+      expect(described.map(({ defaultValue }) => defaultValue)).toEqual(types.map(() => unknown))
+    })
 
   it('predicts constant defaults', async () => {
     const { database, columns: described } = await open(engine, defaults[engine])

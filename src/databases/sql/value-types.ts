@@ -114,7 +114,8 @@ export function timestamp(places: number, { round, textOf }: TimestampInput, msM
   const coerce = (value: NonNull): NonNull => {
     const date = typeof value === 'string' ? new Date(value.replace(' ', 'T').replace(/Z?$/, 'Z')) : value
     if (!isDate(date) || !(date.getTime() >= roundedMsMin) || microsecondsOf(date) > 0) return value
-    return date === value || textOf(date.toISOString()) === value ? new Date(round(date.getTime() / stepMs) * stepMs) : value
+    const text = textOf(date.toISOString())
+    return [date, text, text.replace('.000', '')].includes(value as string) ? new Date(round(date.getTime() / stepMs) * stepMs) : value
   }
   return { store, coerce, fold: (stored) => instantText(stored as Date), rank: (value) => timeRank(value, stepMicroseconds) }
 }

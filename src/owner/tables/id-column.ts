@@ -6,7 +6,7 @@ const anyUuid = '00000000-0000-0000-0000-000000000000'
 
 function isInteger({ columns }: TableSchema, name: string): boolean {
   const type = columns.get(name)?.type
-  return type?.arithmetic !== undefined && type.store(1) === 1
+  return type?.arithmetic !== undefined && type.store(1) === 1 && type.store(anyUuid) !== anyUuid
 }
 
 const isGenerated = ({ sequences, autoIncrement }: TableSchema, name: string): boolean => sequences?.has(name) ?? name === autoIncrement

@@ -14,10 +14,12 @@ interface Lot {
   isOpen: boolean
   version: number
   dice: string
+  luck: null
 }
 
 const schema = `create table lot (lot_id integer primary key not null, leader_id text, bid_count integer not null default 0,
-  units integer not null default 0 check (units < 1000), data text, is_open integer, version integer, dice text default (random()));
+  units integer not null default 0 check (units < 1000), data text, is_open integer, version integer, dice text default (random()),
+  luck text default ('x' || random()));
   insert into lot (lot_id, data) values (1, '{"tags":[]}'), (2, 'broken')`
 
 async function start() {
@@ -30,6 +32,7 @@ async function start() {
       isOpen: { fromDatabase: Boolean, default: () => true },
       version: { onUpdate: () => ++version },
       dice: { fromDatabase: String },
+      luck: { json: true },
     },
   }).key('lotId')
   return { ...(await startSteps({ lot })), runExternal }
@@ -40,14 +43,14 @@ describe('a table with a mapping', () => {
     const shop = await start()
     const ids = (rows: Lot[]) => accept(rows.map(({ lotId }) => lotId))
     const cases: [Step, unknown][] = [
-      [({ lot }) => lot.insert({ lotId: 3, leaderId: 'ann', meta: { tags: ['a'] }, dice: 'x' }), null],
+      [({ lot }) => lot.insert({ lotId: 3, leaderId: 'ann', meta: { tags: ['a'] }, dice: 'x', luck: null }), null],
       [
         ({ lot }) => lot.upsert({ lotId: 3, bidCount: 2, leaderId: 'bob', version: 7 }, { add: ['bidCount'], insertOnly: ['leaderId'] }),
         null,
       ],
       [
         async ({ lot }) => accept(await lot.get(3)),
-        { lotId: 3, leaderId: 'ann', bidCount: 2, units: 0, meta: { tags: ['a'] }, isOpen: true, version: 7, dice: 'x' },
+        { lotId: 3, leaderId: 'ann', bidCount: 2, units: 0, meta: { tags: ['a'] }, isOpen: true, version: 7, dice: 'x', luck: null },
       ],
       [async ({ lot }) => ids(await lot.find({ isOpen: true, meta: { not: null } })), [3]],
       [async ({ lot }) => ids(await lot.find({ lotId: { not: 2 } }, { orderBy: { bidCount: 'desc' }, after: await lot.get(3) })), [1]],
@@ -59,14 +62,13 @@ describe('a table with a mapping', () => {
       [({ lot }) => lot.update(1, { meta: { tags: [1n] } }), /^table-misused: .*cannot compute the value of 'meta'/],
       [({ lot }) => lot.upsert({ lotId: 1 }), /needs a value for 'version'/],
       [
-        async ({ lot }) => {
-          const notYetAwaited = lot.get(2)
-          await lot.get(1)
-          await lot.get(9)
-          await notYetAwaited
-        },
+        async ({ lot }) => accept((await lot.get(2)).meta),
         /^table-misused: .*stored value of 'meta' in the table 'lot' cannot be converted/,
       ],
+      [async ({ lot }) => accept(await lot.get(2)), /stored value of 'meta'/],
+      [({ lot }) => lot.insert({ lotId: 4 }), null],
+      [async ({ lot }) => accept((await lot.get(4)).lotId), 4],
+      [async ({ lot }) => accept((await lot.get(4)).luck), /^table-misused: .*stored value of 'luck'/],
     ]
     expect(await shop[form](...cases.map(([step]) => step))).toEqual(
       cases.map(([, expected]) => (expected instanceof RegExp ? expect.stringMatching(expected) : expected)),
@@ -100,6 +102,21 @@ describe('a table with a mapping', () => {
     // Of the 11 writes, the additions to a checked column stay apart.
     expect(writes).toHaveLength(property === 'units' ? 8 : 6)
     expect(await shop.runExternal('select bid_count + units as n, version from lot where lot_id = 1')).toEqual([{ n: 102, version: 6 }])
+  })
+
+  it('needs the name of a column that its casing cannot reach', async () => {
+    const { handle } = await openDatabase('sqlite', 'create table if not exists note (id integer primary key, "createdAt" text)')
+    const startWith = (columns: object) =>
+      startSteps({ note: table<{ id: number }>(handle, 'note', { casing: 'snake_case', columns }).key('id') })
+    await expect(startWith({})).rejects.toThrow("with { name: 'createdAt' }")
+    const shop = await startWith({ createdAt: { name: 'createdAt' } })
+    const row = { id: 1, createdAt: 'now' }
+    expect(
+      await shop.batch(
+        ({ note }) => note.insert(row),
+        async ({ note }) => accept(await note.get(1)),
+      ),
+    ).toEqual([null, row])
   })
 
   it('is refused if it names a missing column, or has invalid options', async () => {

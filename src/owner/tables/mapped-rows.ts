@@ -7,7 +7,10 @@ import type { Row } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 
-/** Returns a frozen row. Throws 'table-misused' if a conversion throws. */
+/**
+ * Returns a frozen row. If a conversion throws, reading its property throws 'table-misused'. The row itself must not fail,
+ * because a value that only the database knows is not converted unless the handler reads it.
+ */
 export function mapRow(table: string, mapping: ColumnMapping, row: Row): object {
   const mapped: Record<string, unknown> = {}
   for (const name in row) {
@@ -15,8 +18,12 @@ export function mapRow(table: string, mapping: ColumnMapping, row: Row): object 
     if (column === undefined) continue
     // Reading a getter causes a fallback, so only the handler may read it. See `stand-ins.ts`.
     const { get, value } = Object.getOwnPropertyDescriptor(row, name) as PropertyDescriptor
-    if (get === undefined) mapped[column.property] = mapValue(table, column, value)
-    else Object.defineProperty(mapped, column.property, { enumerable: true, get: () => mapStandIn(table, column, row[name]) })
+    try {
+      if (get === undefined) mapped[column.property] = mapValue(table, column, value)
+      else Object.defineProperty(mapped, column.property, { enumerable: true, get: () => mapStandIn(table, column, row[name]) })
+    } catch {
+      Object.defineProperty(mapped, column.property, { enumerable: true, get: () => mapValue(table, column, value) })
+    }
   }
   return Object.freeze(mapped)
 }

@@ -82,6 +82,9 @@ function validateDeclaration(declared: DeclaredTable, schema: TableSchema | null
   if (schema === null)
     throw invalid('does not exist. Correct the name in table(), or create the table. On a server, headrace migrate runs your schema.')
   const nameOf = (column: string): string => mapping?.ofColumn(column)?.property ?? column
+  const unlisted = [...schema.columns.keys()].find((column) => mapping?.needsListing(column))
+  if (unlisted !== undefined)
+    throw invalid(`has the column "${unlisted}", which is not in snake case. Give it a property in columns, with { name: '${unlisted}' }.`)
   const listed = mapping?.listed.map((column) => column.name) ?? []
   const missing = [...keyColumns, ...(options.triggersSet ?? []), ...listed].find((column) => !schema.columns.has(column))
   if (missing !== undefined) throw invalid(noSuchColumn(schema, missing, nameOf(missing)))

@@ -193,7 +193,10 @@ const textOf = (value: unknown): string => (value instanceof Uint8Array ? Buffer
 const jsonCheck = /^((`[^`]+`) longtext .*) CHECK \(json_valid\(\2\)\)$/
 
 function defaultIn(line: string): string | null {
-  const [, found = null] = /^(?:`[^`]*`)+(?:[^']|'(?:[^'\\]|\\.)*')*? DEFAULT (.*?)(?: CHECK \(.*)?$/.exec(line) ?? []
+  const [, found = null] =
+    /^(?:`[^`]*`)+(?:[^']|'(?:[^'\\]|\\.)*')*? DEFAULT (.*?)(?: COMMENT '(?:[^'\\]|\\.|'')*')?(?: CHECK \(.*)?$/.exec(line) ?? []
+  // The server prints only six digits of a FLOAT.
+  if (/^(`[^`]*`)+ float\b/.test(line) && /^'?-?[\d.]*[1-9]/.test(found ?? '')) return 'unknown'
   // The server prints definitions in utf8mb3, and replaces every other character, such as an emoji.
   if (found === null || /[?\ufffd]/.test(found)) return found && 'unknown'
   // The default of a JSON or TEXT column is an expression on MySQL.
@@ -235,6 +238,7 @@ function valueTypeOf(column: Row, isMariadb: boolean): ValueType {
     return types.withConversion(types.integer(min, max), types.booleanAsNumber)
   }
   if (flags !== '') return types.opaque
+  if (name.endsWith('blob')) return types.bytes(0, Math.min(length, 1_000_000))
   if (/^(var)?char$/.test(name)) return textTypeOf(column, length)
   // The TEXT types report their length in bytes, and a character takes up to four bytes.
   if (name.endsWith('text')) return textTypeOf(column, Math.min(length / 4, 1_000_000))
@@ -257,7 +261,7 @@ function valueTypeOf(column: Row, isMariadb: boolean): ValueType {
     case 'uuid':
       return mariadbUuid
     case 'enum':
-      return /^('[\w-]+',?)+$/.test(details) ? types.oneOf(details.replaceAll("'", '').split(',')) : types.opaque
+      return /^('[\w -]+',?)+$/.test(details) ? types.oneOf(details.replaceAll("'", '').split(',')) : types.opaque
     case 'date':
       return types.date
     case 'datetime':

@@ -99,6 +99,9 @@ const hasBinaryCollation = `(select case collprovider when 'c' then collcollate 
       from pg_database d where datname = current_database())
     else collprovider = 'b' end from pg_collation where oid = c.attcollation)`
 
+const indexesOfColumn = 'pg_index where indrelid = attrelid and attnum = any(indkey::int2[])'
+const isGin = "exists (select from pg_class i join pg_am on pg_am.oid = i.relam where i.oid = indexrelid and amname = 'gin')"
+
 /** The bits of `pg_trigger.tgtype`. */
 const [perRow, before, onInsert, onDelete, onUpdate] = [1, 2, 4, 8, 16]
 
@@ -154,8 +157,8 @@ const describeQuery = (
       'isBinary', ${hasBinaryCollation},
       'isExact', not exists (select from pg_collation where not collisdeterministic and oid = any(attcollation
         || array(select id from pg_index, unnest(indkey::int2[], indcollation::oid[]) k (n, id) where indrelid = attrelid and indisunique and n = attnum))),
-      'indexColumnsMax', (select coalesce(max(indnatts), 0) from pg_index where indrelid = attrelid and attnum = any(indkey::int2[])
-        and not (atttypid = 'jsonb'::regtype and exists (select from pg_class i join pg_am on pg_am.oid = i.relam where i.oid = indexrelid and amname = 'gin'))),
+      'indexColumnsMax', (select coalesce(max(indnatts), 0) from ${indexesOfColumn} and not (atttypid = 'jsonb'::regtype and ${isGin})),
+      'hasOnlyGin', (select bool_and(${isGin}) from ${indexesOfColumn}),
       'sequence', ${sequenceOfColumn})
     from pg_attribute c join pg_type on pg_type.oid = atttypid left join pg_attrdef on adrelid = attrelid and adnum = attnum
     where attrelid = t.oid and attnum > 0 and not attisdropped order by attnum),
@@ -241,6 +244,8 @@ interface TableDescription {
     readonly isExact: boolean
     /** The number of columns of the widest index on this column. A GIN index on `jsonb` does not count, because it takes any value. */
     readonly indexColumnsMax: number
+    /** True if all indexes on this column are GIN indexes, which have an entry for each element of an array. */
+    readonly hasOnlyGin?: boolean | null
     readonly sequence: string | null
   }[]
   readonly keys: readonly { readonly isPrimary: boolean; readonly isImmediate: boolean; readonly columns: readonly string[] }[]
@@ -382,7 +387,9 @@ export const tableCatalog: TableCatalog = {
 function withoutPlainCast({ defaultSql, type }: TableDescription['columns'][number]): string | null {
   if (/^ARRAY\[\]::[\w ."(),]+\[\]$/.test(defaultSql ?? '') && type.endsWith('[]')) return "'{}'"
   const [, value, cast = ''] = /^('[^']*')::(.*)$/.exec(defaultSql ?? '') ?? []
-  const isPlain = cast === type.replace(/\([\d,]*\)/, '') || /^(text|character varying|integer|bigint|numeric)$/.test(cast)
+  const isPlain =
+    cast === type.replace(/\([\d,]*\)/, '').replace(/^character$/, 'bpchar') ||
+    /^(text|character varying|integer|bigint|numeric)$/.test(cast)
   return value !== undefined && isPlain ? value : defaultSql
 }
 
@@ -422,10 +429,10 @@ function paddedText(length: number): ValueType {
   }
 }
 
-type TypeFacts = Pick<TableDescription['columns'][number], 'type' | 'labels' | 'isExact' | 'isBinary' | 'indexColumnsMax'>
+type TypeFacts = Pick<TableDescription['columns'][number], 'type' | 'labels' | 'isExact' | 'isBinary' | 'indexColumnsMax' | 'hasOnlyGin'>
 
 /** Returns the functions that predict how a column stores and compares values. `type` includes the length or the precision. */
-export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax }: TypeFacts): ValueType {
+export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax, hasOnlyGin }: TypeFacts): ValueType {
   if (labels.length > 0)
     return { ...types.oneOf(labels), rank: (value) => (labels.includes(value as string) ? labels.indexOf(value as string) : null) }
   const [first, second] = /\((.*)\)/.exec(type)?.[1]?.split(',').map(Number) ?? []
@@ -433,7 +440,8 @@ export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax }
   const fold = isExact ? undefined : (): null => null
   // The binary form of an array or of JSON can take more room in an index than its text.
   const nestedLengthMax = lengthMax / 4
-  if (type.endsWith('[]')) return arrayType(valueTypeOf({ type: type.slice(0, -2), labels, isExact, indexColumnsMax }), nestedLengthMax)
+  if (type.endsWith('[]'))
+    return arrayType(valueTypeOf({ type: type.slice(0, -2), labels, isExact, indexColumnsMax }), hasOnlyGin ? 250_000 : nestedLengthMax)
   switch (type.replace(/\([\d,]*\)/, '')) {
     case 'smallint':
       return types.signedInteger(16)

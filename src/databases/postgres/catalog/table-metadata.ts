@@ -82,6 +82,8 @@ export interface TableMetadata {
   readonly isView: boolean
   /** The decimal separator of the server's `lc_monetary`. Present only if the table has a `money` column. */
   readonly moneySeparator?: string
+  /** The number of decimal places of `money` values. */
+  readonly moneyScale?: number
 }
 
 /** The OIDs of `timestamp`, `timestamptz` and `numeric`. */
@@ -162,8 +164,8 @@ from pg_attribute a join pg_type t on t.oid = a.atttypid left join pg_collation 
   join pg_type b on b.oid = base.oid
 where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 
-/** Selects the decimal separator of `money` values. A currency without fractions prints no separator. */
-const moneySeparatorQuery = "select coalesce(substring(1.5::money::text from '1([^0-9])5'), '.') as separator"
+/** Selects the decimal separator and the scale of `money` values. A currency without fractions prints no separator. */
+const moneySeparatorQuery = "select coalesce(substring(1.5::money::text from '1([^0-9])5'), '.') as separator, scale(1::money::numeric)"
 
 /** The maximum number of tables in the cache. An app is expected to have fewer tables. */
 const tablesMax = 1_000
@@ -195,7 +197,7 @@ export class TableMetadataCache {
     let found = metadataOf(rows)
     if (rows.some(({ type }) => type === 'money')) {
       const [money] = (await connection.query(moneySeparatorQuery, [], 'statement', deadlineMs)).rows
-      found = { ...found, moneySeparator: String(money?.['separator']) }
+      found = { ...found, moneySeparator: String(money?.['separator']), moneyScale: Number(money?.['scale']) }
     }
     if (found.types.size > 0) {
       if (this.#tables.size >= tablesMax) this.#tables.clear()

@@ -4,10 +4,20 @@
  */
 import type { Row, SqlValue } from '../../contract.ts'
 import type { TableCall } from '../../sql/method-call.ts'
+import { invalidValueError } from '../../../connections/constraint-violation.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
 
-export const moneyAsText = ({ types, moneySeparator = '.' }: TableMetadata, column: string, value: SqlValue): SqlValue =>
+const moneyAsText = ({ types, moneySeparator = '.' }: TableMetadata, column: string, value: SqlValue): SqlValue =>
   Number.isFinite(value) && types.get(column)?.type === 'money' ? String(value).replace('.', moneySeparator) : value
+
+/** Formats a value that a column is compared with. Throws if the server would round the value first. */
+export function comparedMoneyAsText(metadata: TableMetadata, column: string, value: SqlValue): SqlValue {
+  if (metadata.types.get(column)?.type !== 'money') return value
+  const { moneySeparator = '.', moneyScale = 2 } = metadata
+  const text = moneyAsText(metadata, column, value)
+  if (!new RegExp(`^\\d{${moneyScale},}[1-9]`).test(String(text).split(moneySeparator)[1] ?? '')) return text
+  throw invalidValueError(`The money column '${column}' has ${moneyScale} decimal places. Round the value to compare it with.`)
+}
 
 /** Returns the call with the server's decimal separator in each number that is meant for a `money` column. */
 export function withMoneyAsText(call: TableCall, metadata: TableMetadata): TableCall {

@@ -10,7 +10,7 @@ import type { IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import type { TableMetadata } from '../catalog/table-metadata.ts'
 import { unchangedRowCheck } from './concurrent-rows.ts'
 import { collateClause } from './duplicate-keys.ts'
-import { moneyAsText } from './money.ts'
+import { comparedMoneyAsText } from './money.ts'
 import { readRows, type Statement } from './statement.ts'
 import { hasMicroseconds, isCoarseTimestamp, type StatementParts } from './statement-parts.ts'
 import { arrayOf, asText } from './values.ts'
@@ -45,7 +45,7 @@ export function selectionsStatement(
     const { type, viaText } = columnType
     const keepsMicroseconds = kind === 'bound' || columnType.keepsMicroseconds
     const textOf = (selection: Selection): string | null => {
-      const given = valuesIn(selection).map((value) => moneyAsText(metadata, column, value))
+      const given = valuesIn(selection).map((value) => comparedMoneyAsText(metadata, column, value))
       needsChecksum ||= !keepsMicroseconds && isCoarseTimestamp(columnType) && given.some(hasMicroseconds)
       return kind === 'list' ? arrayOf(given, column, keepsMicroseconds) : asText(given[0], column, keepsMicroseconds)
     }

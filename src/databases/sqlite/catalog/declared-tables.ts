@@ -217,13 +217,26 @@ function valueTypeOf(type: string, collation: string | undefined, isUtf8: boolea
   if (/blob|binary|^$|^any$/i.test(type)) return types.bytes(1, lengthMax)
   if (/real|floa|doub/i.test(type)) return types.double
   if (/date|time|json|[gu]uid/i.test(type)) return withSqliteConversion({ ...textOrInteger(textType), rank })
+  if (!/dec|num|money/i.test(type)) return integerType
   // Do not predict sums for decimal columns. SQLite stores a fractional decimal as a double, so every addition is rounded.
-  return /dec|num|money/i.test(type) ? { store: integerType.store, fold: integerType.fold, rank } : integerType
+  return {
+    store: (value) => (typeof value === 'number' && !Number.isInteger(value) ? types.double : integerType).store(value),
+    // With more decimal places, SQLite's parser may get the last bit wrong.
+    coerce: (value) => (typeof value === 'string' && /^-?\d{1,9}\.\d{1,3}$/.test(value) ? Number(value) : value),
+    fold: integerType.fold,
+    rank,
+  }
 }
 
 /** The type of a column with numeric affinity that is meant for text, such as DATETIME. It keeps a text that is no number. */
 function textOrInteger(text: ValueType): ValueType {
   const integer = types.signedInteger(64)
   const typeOf = (value: NonNull): ValueType => (typeof value === 'string' && /[^\s\d.e+-]|\d-/i.test(value) ? text : integer)
-  return { store: (value) => typeOf(value).store(value), fold: (stored) => typeOf(stored).fold(stored) }
+  const { amount, sum } = integer.arithmetic as NonNullable<ValueType['arithmetic']>
+  return {
+    store: (value) => typeOf(value).store(value),
+    fold: (stored) => typeOf(stored).fold(stored),
+    // No column stores NaN, so a sum with a text is unknown.
+    arithmetic: { amount, sum: (a, b) => (typeof a === 'string' ? Number.NaN : sum(a, b)) },
+  }
 }
