@@ -141,7 +141,8 @@ module.exports = {
       name: 'tests-are-not-imported',
       comment: 'What two tests share goes into a file that is no test.',
       severity: 'error',
-      from: {},
+      // These files only run a test file again with Drizzle 1.0. See test/support/drizzle-1.ts.
+      from: { pathNot: '^src/orm/drizzle-1(?:-tables)?\\.ci\\.test\\.ts$' },
       to: { path: test },
     },
     {

@@ -13,7 +13,13 @@ import * as pg from 'drizzle-orm/pg-core'
 import * as pgProxy from 'drizzle-orm/pg-proxy/session'
 import * as sqlite from 'drizzle-orm/sqlite-core'
 import * as sqliteProxy from 'drizzle-orm/sqlite-proxy/session'
-import type { AnyRelations } from 'drizzle-orm-1'
+import type * as Drizzle1 from 'drizzle-orm-1'
+import type * as Mysql1 from 'drizzle-orm-1/mysql-core'
+import type * as MysqlSession1 from 'drizzle-orm-1/mysql2/session'
+import type * as Pg1 from 'drizzle-orm-1/pg-core'
+import type * as PgProxy1 from 'drizzle-orm-1/pg-proxy/session'
+import type * as Sqlite1 from 'drizzle-orm-1/sqlite-core'
+import type * as SqliteProxy1 from 'drizzle-orm-1/sqlite-proxy/session'
 import type { OrmEngine } from '../databases/orm-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type CreateClient, mysql2ClientOf } from './drizzle-client.ts'
@@ -33,19 +39,19 @@ export interface Drizzle1Options {
 
 /** The part of the set-up that all clients of a database share. */
 interface Setup {
-  readonly relations: AnyRelations
+  readonly relations: Drizzle1.AnyRelations
   readonly dialectOptions: { readonly codecs: never; readonly useJitMappers: boolean }
   readonly options: { readonly logger: drizzle.Logger; readonly paramsInErrors: boolean }
 }
 
 export function drizzle1Clients(engine: OrmEngine, given: Drizzle1Options): CreateClient {
-  const { defineRelations } = drizzle as unknown as typeof import('drizzle-orm-1')
+  const { defineRelations } = drizzle as unknown as typeof Drizzle1
   const { schema, relations = defineRelations(schema), logger, jit = false, codecs, paramsInErrors = false } = given
   let create: CreateClient | undefined
   // The codecs are loaded for the first client. While the app is being imported, Node.js may refuse to require them.
   return (session, isTransaction) => {
     create ??= { postgres: postgresClients, mysql: mysqlClients, sqlite: sqliteClients }[engine]({
-      relations: relations as AnyRelations,
+      relations: relations as Drizzle1.AnyRelations,
       dialectOptions: { codecs: (codecs ?? driverCodecs(engine)) as never, useJitMappers: jit },
       options: { logger, paramsInErrors },
     })
@@ -74,8 +80,8 @@ function driverCodecs(engine: OrmEngine): unknown {
 }
 
 function postgresClients({ relations, dialectOptions, options }: Setup): CreateClient {
-  const { PgAsyncDatabase, PgAsyncTransaction, PgDialect, pgRawTextOids } = pg as unknown as typeof import('drizzle-orm-1/pg-core')
-  const { PgRemoteSession } = pgProxy as unknown as typeof import('drizzle-orm-1/pg-proxy/session')
+  const { PgAsyncDatabase, PgAsyncTransaction, PgDialect, pgRawTextOids } = pg as unknown as typeof Pg1
+  const { PgRemoteSession } = pgProxy as unknown as typeof PgProxy1
   // The class is abstract only because it lacks `transaction()`, which `drizzleFor` adds.
   const Transaction = PgAsyncTransaction as unknown as typeof PgAsyncDatabase
   const dialect = new PgDialect(dialectOptions)
@@ -102,8 +108,8 @@ function postgresClients({ relations, dialectOptions, options }: Setup): CreateC
 }
 
 function mysqlClients({ relations, dialectOptions, options }: Setup): CreateClient {
-  const { MySqlAsyncDatabase, MySqlDialect } = mysql as unknown as typeof import('drizzle-orm-1/mysql-core')
-  const { MySql2Session, MySql2Transaction } = mysql2 as unknown as typeof import('drizzle-orm-1/mysql2/session')
+  const { MySqlAsyncDatabase, MySqlDialect } = mysql as unknown as typeof Mysql1
+  const { MySql2Session, MySql2Transaction } = mysql2 as unknown as typeof MysqlSession1
   const dialect = new MySqlDialect(dialectOptions)
   return (session, isTransaction) => {
     const parts = [dialect, new MySql2Session(mysql2ClientOf(session) as never, dialect, relations, options) as never, relations] as const
@@ -112,8 +118,8 @@ function mysqlClients({ relations, dialectOptions, options }: Setup): CreateClie
 }
 
 function sqliteClients({ relations, dialectOptions, options }: Setup): CreateClient {
-  const { SQLiteAsyncDatabase, SQLiteDialect } = sqlite as unknown as typeof import('drizzle-orm-1/sqlite-core')
-  const { SQLiteProxyTransaction, SQLiteRemoteSession } = sqliteProxy as unknown as typeof import('drizzle-orm-1/sqlite-proxy/session')
+  const { SQLiteAsyncDatabase, SQLiteDialect } = sqlite as unknown as typeof Sqlite1
+  const { SQLiteProxyTransaction, SQLiteRemoteSession } = sqliteProxy as unknown as typeof SqliteProxy1
   const dialect = new SQLiteDialect(dialectOptions)
   return (session, isTransaction) => {
     const remoteOf = (readBigInts: boolean) => {
