@@ -11,9 +11,9 @@
 import { isSQLWrapper } from 'drizzle-orm'
 import type { SqlValue } from '../databases/contract.ts'
 import type { OrmEngine } from '../databases/orm-contract.ts'
-import { asText, parserOf } from '../databases/postgres/methods/values.ts'
 import { isDate } from '../std/date.ts'
 import { microsecondsOf, withMicroseconds } from '../std/precise-dates.ts'
+import { parserOf, postgresTextOf } from '../std/text/postgres-text.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the type of a value depends on its column.
 type Convert = (value: any) => any
@@ -132,7 +132,7 @@ const isZoned = (type: string): boolean => /with time zone|timestamptz/.test(typ
 const fractionOf = (date: Date): string => String(date.getUTCMilliseconds() * 1_000 + microsecondsOf(date)).padStart(6, '0')
 
 function postgresTimeText(date: Date, type: string): string {
-  const text = (asText(date, type) as string).replace('T', ' ')
+  const text = (postgresTextOf(date, type) as string).replace('T', ' ')
   return text.replace(/\.?0*Z/, isZoned(type) ? '+00' : '')
 }
 
@@ -193,7 +193,7 @@ function arrayText(list: readonly unknown[], depth: number, convert: Convert, de
   const elements = list.map((each) => {
     if (each === null) return 'NULL'
     if (depth > 1 && Array.isArray(each)) return arrayText(each, depth - 1, convert, delimiter)
-    const text = asText(each === undefined ? each : convert(each), 'an element')
+    const text = postgresTextOf(each === undefined ? each : convert(each), 'an element')
     return text === null ? 'NULL' : /^(?!null$)[\w.-]+$/i.test(text) ? text : `"${text.replace(/["\\]/g, '\\$&')}"`
   })
   return `{${elements.join(delimiter)}}`

@@ -3,7 +3,6 @@
  * identifiers from the app's code, never end-user input. They are always quoted.
  */
 import type { Row, UpsertOptions } from '../contract.ts'
-import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isQuotableName } from '../../std/text/sql-names.ts'
 
@@ -142,21 +141,4 @@ export function changedColumns(
       throw new HeadraceError('sql-failed', `Both add and insertOnly name '${column}': remove it from one of them.`)
   }
   return others.filter((column) => add?.includes(column) || !(insertOnly?.includes(column) || isPrimary(column)))
-}
-
-/**
- * Creates the error for a value that no database can store, such as undefined, NaN or a list. `where` names the column
- * or the parameter.
- */
-export function valueRefusedError(value: unknown, where: string): HeadraceError {
-  const [kind, remedy] =
-    value === undefined || typeof value === 'number'
-      ? [String(value), 'use null for no value']
-      : isDate(value)
-        ? ['an invalid date', 'use null for no value']
-        : [
-            Array.isArray(value) ? 'a list' : `of type ${typeof value}`,
-            'use a string, a number, a bigint, true, false, null, bytes or a date',
-          ]
-  return new HeadraceError('sql-failed', `The value for '${where}' is ${kind}: ${remedy}.`)
 }

@@ -9,7 +9,7 @@ import type { SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { preciseIsoText } from '../../../std/precise-dates.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
-import { valueRefusedError } from '../../sql/validate-sql-input.ts'
+import { valueRefusedError } from '../../../std/errors/value-refused.ts'
 
 /** The client library's function that escapes a string and puts it in quotes. */
 export type Quote = (text: string) => string

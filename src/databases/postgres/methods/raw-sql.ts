@@ -10,7 +10,8 @@ import { isList, partsForArrays } from '../../sql/list-parameters.ts'
 import { ormOptionsFor } from '../../sql/orm-statements.ts'
 import { refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
 import { isLockStatement } from '../scopes/setting-statements.ts'
-import { arrayOf, parserOf, toParameter } from './values.ts'
+import { parserOf } from '../../../std/text/postgres-text.ts'
+import { arrayOf, toParameter } from './values.ts'
 
 const refusedWord =
   /^(begin|start|commit|end|rollback|abort|savepoint|release|prepare|deallocate|set|reset|discard|create|alter|drop|truncate|vacuum|analyze|reindex|cluster|refresh|listen|unlisten|notify|copy|grant|revoke|comment|reassign|security|declare|checkpoint|load|import)\b/i

@@ -29,14 +29,8 @@ import { positionalResultOf } from './raw-sql.ts'
 import { keyText } from '../../sql/row-key-string.ts'
 import { type ListExpansionOptions, expandLists } from '../../sql/list-parameters.ts'
 import { notReturnedError, positionsColumn } from '../../sql/returning.ts'
-import {
-  changedColumns,
-  nonKeyColumns,
-  IdentifierQuoter,
-  refuseSystemTables,
-  statementRefusedError,
-  valueRefusedError,
-} from '../../sql/validate-sql-input.ts'
+import { changedColumns, nonKeyColumns, IdentifierQuoter, refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
+import { valueRefusedError } from '../../../std/errors/value-refused.ts'
 import { allRows, type BindValue, exactRows, isSafe, narrowInteger, semicolons } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
