@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
 import { accept, table } from '../../src/index.ts'
 import { explainFallback } from '../../src/owner/costs/cost-diagnostics.ts'
+import type { Fallback } from '../../src/owner/costs/handler-time-accounting.ts'
 import { collectEvents } from '../support/apps.ts'
 import { textOf } from './interpreter.ts'
 import { asOwnRole, type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
@@ -127,7 +128,7 @@ export function describeOrdinarySchemas(engine: Engine): void {
         const events = collectEvents('headrace:costs')
         await batch(({ lot }) => lot.update(1, { leader: 2 }), readCode)
         const [fallback] = events.flatMap(({ costs }) => costs.flatMap(({ fallbacks }) => fallbacks))
-        expect(fallback && explainFallback(fallback).remedy).toMatch(/^Add '\w+\.person' to/)
+        expect(explainFallback(fallback as Fallback & { count: number }).remedy).toMatch(/^Add '\w+\.person' to/)
       })
 
     it('is noticed when it is added while the app runs', async () => {
