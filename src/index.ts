@@ -58,6 +58,7 @@ export type {
   Tables,
   TableWriter,
   TableWriters,
+  UntypedKey,
   Where,
 } from './app/table.ts'
 export { table } from './app/table.ts'

@@ -8,6 +8,9 @@ import { checkOptions } from '../std/options/arguments.ts'
 import { nearestWord } from '../std/text/nearest-word.ts'
 import { isQuotableName } from '../std/text/sql-names.ts'
 
+/** The type of a method, so that a function may declare a narrower parameter, as in `(stored: string) => …`. */
+type Conversion<From, To> = { convert(value: From): To }['convert']
+
 /** Describes how one property of a row is stored. Conversions are never called with `null`. */
 export interface ColumnOptions<Value = unknown> {
   /** The name of the column. Default: the name of the property, in the table's `casing`. */
@@ -15,13 +18,13 @@ export interface ColumnOptions<Value = unknown> {
   /** If true, the column holds JSON, and the conversions default to `JSON.stringify` and `JSON.parse`. */
   readonly json?: boolean | undefined
   /** Converts a value, or an amount to add, to the form in which it is stored. */
-  toDatabase?(value: NonNullable<Value>): SqlValue
+  readonly toDatabase?: Conversion<NonNullable<Value>, SqlValue> | undefined
   /** Converts a stored value to the value of the property. */
-  fromDatabase?(stored: NonNullable<SqlValue>): Value
+  readonly fromDatabase?: Conversion<NonNullable<SqlValue>, Value> | undefined
   /** Returns the value for a new row that omits the property. */
-  default?(): Value
+  readonly default?: (() => Value) | undefined
   /** Returns the value for an `update`, `add` or `upsert` that omits the property. */
-  onUpdate?(): Value
+  readonly onUpdate?: (() => Value) | undefined
 }
 
 export interface MappedColumn {

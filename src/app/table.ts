@@ -3,7 +3,7 @@ import type { DatabaseHandle, ReadDatabase, Row, RowOf, SqlValue } from '../data
 import { checkOptions } from '../std/options/arguments.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { isQuotableName } from '../std/text/sql-names.ts'
-import type { Defined } from './defined-values.ts'
+import type { Defined, DefinedConditions } from './defined-values.ts'
 import { type ColumnMapping, type ColumnOptions, mappingOf } from './column-mapping.ts'
 
 export interface TableOptions<R = Record<string, unknown>> {
@@ -100,8 +100,8 @@ export interface FindOptions<R, Key extends keyof R = never> {
   readonly orderBy?: OrderBy<R> | readonly OrderBy<R>[] | undefined
   /** The maximum number of rows, up to 10,000. */
   readonly limit?: number | undefined
-  /** The last row of the previous page. It needs the key and the columns of `orderBy`. */
-  readonly after?: Readonly<Partial<R> & Pick<R, Key>> | null | undefined
+  /** The last row of the previous page, or undefined for the first page. The row needs the key and the columns of `orderBy`. */
+  readonly after?: Readonly<Partial<R> & Pick<R, Key>> | undefined
 }
 
 /** The read methods of a table, which are available to queries and commands. */
@@ -117,21 +117,29 @@ export interface TableReader<R, Key extends keyof R, KeyValue = TableKey<R, Key>
    *
    *   bids.find({ lotId, bidderId: { not: leader } }, { orderBy: { amount: 'desc' }, limit: 2 })
    */
-  find(where: Where<R>, options?: FindOptions<R, Key>): Promise<Readonly<R>[]>
-  /** This form lets `find` be passed to `map`. */
-  find(where: Where<R>): Promise<Readonly<R>[]>
+  find<Given = unknown, Value = never, Generic = never>(
+    where: DefinedConditions<Where<R>, R, Given, Value, Generic>,
+    options: FindOptions<R, Key> | undefined,
+  ): Promise<Readonly<R>[]>
+  /**
+   * Reads the rows that meet the conditions, in the order of their keys. In a command, it locks them like `get`. It fails
+   * if more than 10,000 rows match.
+   */
+  find<Given = unknown, Value = never, Generic = never>(
+    where: DefinedConditions<Where<R>, R, Given, Value, Generic>,
+  ): Promise<Readonly<R>[]>
   /**
    * Counts the rows that meet the conditions, and locks none of them.
    *
    *   bids.count({ bidderId, createdAt: { gte: hourAgo } })
    */
-  count(where?: Where<R>): Promise<number>
+  count<Given = unknown, Value = never, Generic = never>(where?: DefinedConditions<Where<R>, R, Given, Value, Generic>): Promise<number>
 }
 
 /** The methods that a command can call on a table without a key. */
 export interface TableAppender<New> {
   /** Inserts a row. Omitted columns get their defaults. */
-  insert<Given = unknown, Value = never>(row: Defined<New, Given, Value>): void
+  insert<Given = unknown, Value = never, Generic = never>(row: Defined<New, Given, Value, Generic>): void
 }
 
 /**
@@ -144,21 +152,24 @@ export interface TableWriter<R, Key extends keyof R, New = Partial<R>, Defaulted
   /** Reserves an unused value of the key's generated column, or of its only integer column. The reserved ids may have gaps. */
   nextId(): Promise<TableId<R[Key]>>
   /** Sets columns of the row with this key. Does nothing if there is no such row. */
-  update<Given = unknown, Value = never>(key: KeyValue, changes: Defined<Partial<Omit<R, Key>>, Given, Value>): void
+  update<Given = unknown, Value = never, Generic = never>(
+    key: KeyValue,
+    changes: Defined<Partial<Omit<R, Key>>, Given, Value, Generic>,
+  ): void
   /**
    * Adds amounts to columns of the row with this key. Does nothing if there is no such row. An amount given as a string
    * is treated as an exact decimal.
    */
-  add<Given = unknown, Value = never>(
+  add<Given = unknown, Value = never, Generic = never>(
     key: KeyValue,
-    amounts: Defined<{ readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }, Given, Value>,
+    amounts: Defined<{ readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }, Given, Value, Generic>,
   ): void
   /**
    * Inserts a row, or updates the existing row with the same key. In an update, the values of the `add` columns are
    * added to the stored values, and the `insertOnly` columns are left unchanged.
    */
-  upsert<Given = unknown, Value = never>(
-    row: Defined<New & Pick<R, Exclude<Key, Defaulted>>, Given, Value>,
+  upsert<Given = unknown, Value = never, Generic = never>(
+    row: Defined<New & Pick<R, Exclude<Key, Defaulted>>, Given, Value, Generic>,
     options?: {
       readonly add?: readonly Exclude<keyof R, Key>[] | undefined
       readonly insertOnly?: readonly (keyof R)[] | undefined
@@ -168,22 +179,26 @@ export interface TableWriter<R, Key extends keyof R, New = Partial<R>, Defaulted
   delete(key: KeyValue): void
 }
 
+/** The methods that take a key, for a table with an `UntypedKey`. Other tables gain nothing. */
+type WithUntypedKey<T, Method extends keyof TableWriter<unknown, never>> = T extends UntypedKey &
+  Table<infer R, infer _Key, infer New, infer _Defaulted>
+  ? Pick<Omit<TableWriter<R, never, New, never, AnyKey<R>>, 'nextId'> & Pick<TableWriter<R, keyof R>, 'nextId'>, Method>
+  : unknown
+
 /** The type of the `tables` object that is passed to a command's `run`. */
 export type TableWriters<T extends Tables> = {
-  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer New, infer Defaulted>
+  readonly [Name in keyof T]: (T[Name] extends Table<infer R, infer Key, infer New, infer Defaulted>
     ? [Key] extends [never]
-      ? T[Name] extends UntypedKey
-        ? Pick<TableWriter<R, keyof R>, 'nextId'> & TableWriter<R, never, New, never, AnyKey<R>>
-        : TableAppender<New>
+      ? TableAppender<New>
       : TableWriter<R, Key, New, Defaulted>
-    : never
+    : never) &
+    WithUntypedKey<T[Name], Exclude<keyof TableWriter<unknown, never>, 'insert'>>
 }
 
 /** The type of the tables that are passed to a query's `load`. */
 export type TableReaders<T extends Tables> = {
-  readonly [Name in keyof T]: T[Name] extends Table<infer R, infer Key, infer _New, infer _Defaulted>
-    ? TableReader<R, Key, T[Name] extends UntypedKey ? AnyKey<R> : TableKey<R, Key>>
-    : never
+  readonly [Name in keyof T]: (T[Name] extends Table<infer R, infer Key, infer _New, infer _Defaulted> ? TableReader<R, Key> : never) &
+    WithUntypedKey<T[Name], 'get'>
 }
 
 /**

@@ -53,25 +53,31 @@ export interface SqliteRunResult {
 
 type Has<Values, Kind> = [Extract<Values, Kind>] extends [never] ? false : true
 
-/** In Drizzle 1.0, the table classes of all engines have the same type. */
-type TableOfDialect<Dialect, TableClass> = ByVersion<TableClass, { readonly _: { readonly dialect: Dialect } }>
-
-type ByEngine<Tables, OnPostgres, OnMysql, OnSqlite> =
-  Has<Tables, TableOfDialect<'pg', PgTable>> extends true
-    ? OnPostgres
-    : Has<Tables, TableOfDialect<'mysql', MySqlTable>> extends true
-      ? OnMysql
-      : OnSqlite
-
 /** @ts-ignore Only in Drizzle 0.x. */
 type Sqlite0<Schema extends AnySchema> = import('drizzle-orm/sqlite-core').BaseSQLiteDatabase<'async', SqliteRunResult, Schema>
 /** @ts-ignore Only in Drizzle 0.x. */
-type Client0<Schema extends AnySchema> = ByEngine<Schema[keyof Schema], NodePgDatabase<Schema>, MySql2Database<Schema>, Sqlite0<Schema>>
+type Postgres0<Schema extends AnySchema> = NodePgDatabase<Schema>
+/** @ts-ignore Only in Drizzle 0.x. */
+type Mysql0<Schema extends AnySchema> = MySql2Database<Schema>
+type Client0<Schema extends AnySchema> =
+  Has<Schema[keyof Schema], PgTable> extends true
+    ? Postgres0<Schema>
+    : Has<Schema[keyof Schema], MySqlTable> extends true
+      ? Mysql0<Schema>
+      : Sqlite0<Schema>
+
+/** In Drizzle 1.0, the table classes of all engines have the same type, and only the dialect tells them apart. */
+type ByDialect<Tables, OnPostgres, OnMysql, OnSqlite> =
+  Has<Tables, { readonly _: { readonly dialect: 'pg' } }> extends true
+    ? OnPostgres
+    : Has<Tables, { readonly _: { readonly dialect: 'mysql' } }> extends true
+      ? OnMysql
+      : OnSqlite
 
 /** @ts-ignore Only in Drizzle 1.0. */
 type Sqlite1<Relations> = import('drizzle-orm/sqlite-core').SQLiteAsyncDatabase<'async', SqliteRunResult, Relations>
 /** @ts-ignore Only in Drizzle 1.0. */
-type Client1<R> = ByEngine<R[keyof R]['table'], NodePgDatabase<R>, MySql2Database<R>, Sqlite1<R>>
+type Client1<R> = ByDialect<R[keyof R]['table'], NodePgDatabase<R>, MySql2Database<R>, Sqlite1<R>>
 /** @ts-ignore Only in Drizzle 1.0. */
 type Defined<Schema> = import('drizzle-orm').ExtractTablesWithRelations<
   Record<never, never>,
