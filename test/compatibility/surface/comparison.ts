@@ -41,7 +41,6 @@ const isParameter = (type: ts.Type): boolean => (type.flags & TypeFlags.TypePara
 const isOptional = (symbol: ts.Symbol): boolean => (symbol.flags & SymbolFlags.Optional) !== 0
 const isForeignSymbol = (symbol: ts.Symbol | undefined): boolean => symbol?.declarations?.some(isForeign) === true
 const membersOf = (type: ts.Type): readonly ts.Type[] => (type.isUnion() ? type.types : type.flags & TypeFlags.Never ? [] : [type])
-const shortest = (lists: readonly string[][]): string[] => lists.reduce((best, each) => (each.length < best.length ? each : best))
 
 export class Comparison {
   /** For each declaration of the release, the directions in which its values are passed: `out` to the user, or `in` from the user. */
@@ -108,6 +107,12 @@ export class Comparison {
     const found = this.#compareMemoized(old, now, flow, isSameSort ? symbol.name : place)
     this.#path.pop()
     return found
+  }
+
+  /** Picks the breaks of the closest candidate. Excused breaks do not count, or an unrelated candidate could seem closer. */
+  #fewest(lists: readonly string[][]): string[] {
+    const count = (breaks: string[]): number => breaks.filter((each) => !this.#excused.includes(each)).length
+    return lists.reduce((best, each) => ((count(each) - count(best) || each.length - best.length) < 0 ? each : best))
   }
 
   #sortOf(type: ts.Type): string {
@@ -219,7 +224,7 @@ export class Comparison {
       const isLone = !isEmpty(type) && !oldRest.isUnion() && !nowRest.isUnion()
       const similar = candidates.filter(({ other }) => (isLone ? !isEmpty(other) : this.#areSimilar(type, other)))
       const sameNamed = similar.filter(({ other }) => hasSameName(other))
-      return similar.length === 0 ? mismatch(type) : shortest((sameNamed.length > 0 ? sameNamed : similar).map(({ breaks }) => breaks))
+      return similar.length === 0 ? mismatch(type) : this.#fewest((sameNamed.length > 0 ? sameNamed : similar).map(({ breaks }) => breaks))
     })
     // Report removed string literals, because a program that compares a value with a removed literal no longer compiles.
     return [...found, ...lost.map((name) => `type ${place}: no longer has ${this.#text(name)}`)]
@@ -300,7 +305,7 @@ export class Comparison {
     const candidates = nows.map((now) => this.#signatures(old, now, flow, place))
     // A signature still counts as the same overload if its only breaking changes are inside the named types that it refers to.
     const same = candidates.filter((found) => !found.some(isOwn))
-    if (same.length > 0 || overloads === 1) return shortest(same.length > 0 ? same : candidates)
+    if (same.length > 0 || overloads === 1) return this.#fewest(same.length > 0 ? same : candidates)
     const parameters = old.parameters.map((each) => `${each.name}: ${this.#text(this.#checker.getTypeOfSymbol(each))}`)
     return [`type ${place}: lacks the overload (${parameters.join(', ')})`]
   }
