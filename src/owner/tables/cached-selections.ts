@@ -87,7 +87,9 @@ export class CachedSelections {
         const hasMoved = (earlier !== undefined || group.ahead.has(shape)) && distinct.some((filter) => this.peek(filter) === undefined)
         const mayHelp = (hasMoved || distinct.length > separateReadsMax) && !ofShape.some((filter) => this.#unanswered.has(filter))
         const count = group.aheadCounts.get(shape) ?? 0
-        const filter = mayHelp ? readAheadOf(earlier === undefined ? distinct : [earlier.result.filter, ...distinct], count) : null
+        const filter = mayHelp
+          ? readAheadOf(earlier === undefined ? distinct : [earlier.result.filter, ...distinct], count, hasMoved)
+          : null
         if (filter === null) for (const each of distinct) planned.push({ filter: each, aheadOf: null })
         else {
           group.aheadCounts.set(shape, count + 1)

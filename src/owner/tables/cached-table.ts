@@ -12,7 +12,7 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, reliesOnLocks } from './bound-table.ts'
 import { CachedSelections } from './cached-selections.ts'
-import { idOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import { idOf, literalOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
 import { hasUnknown, type Lookup, type LookupResult, sortReservations, textOf } from './lookups.ts'
 import type { Write } from './row-writes.ts'
 
@@ -97,7 +97,7 @@ export class CachedTable {
 
   /**
    * Records the lock that a write will take on a row that is not locked yet. `wave` will send the write. No other
-   * transaction asks for the lock of a new id from `nextId`.
+   * transaction asks for the lock of a new id, which comes from `nextId` or from the key's `default`.
    */
   predictLock({ shape: { method, createsRows } }: Write, id: string, wave: number, isNewId: boolean): void {
     if (method === 'delete') this.#deletedUnread.add(id)
@@ -208,8 +208,12 @@ export class CachedTable {
     const isUnlocked = row === null || !this.#table.isWritable
     if (isUnlocked) this.#readAt.set(id, wave)
     if (known !== null && !hasUnknown(known) && (!isUnlocked || areEqual(known as Row, row))) return
-    // A list of a `readOnly` table may keep its own version of the row.
     if (known !== null && this.#table.isWritable) this.evict(id)
+    else if (known !== null) {
+      // Dropping the lists could go on forever, because another program may change the row before each wave.
+      const columns = row && Object.keys(row).filter((name) => literalOf(row[name]) !== literalOf(known[name]))
+      this.selections.apply({ id, before: known, after: row, isBlind: false, columns }, Number.POSITIVE_INFINITY)
+    }
     this.rows.set(id, row)
   }
 

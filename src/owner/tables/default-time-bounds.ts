@@ -12,13 +12,16 @@ import type { PredictedRow } from './declared-table-registry.ts'
 /** Covers the lag of `insert-times.ts`, rounding, and a small step of the database's clock. */
 const marginMs = 500
 
-/** The predicted rows whose unknown times all come from their defaults. */
-const rowsWithDefaults = new WeakSet<PredictedRow>()
+const earliestMsOf = ({ insertTimes: { clockUs } }: BoundTable): number => Math.floor(clockUs / 1_000) - marginMs
+
+/** The bound of each predicted row whose unknown times all come from their defaults. */
+const bounds = new WeakMap<PredictedRow, Date>()
 
 /** `before` is null for a new row. */
-export function recordDefaultTimes({ schema }: BoundTable, row: PredictedRow, before: PredictedRow | null, written: Row): void {
+export function recordDefaultTimes(table: BoundTable, row: PredictedRow, before: PredictedRow | null, written: Row): void {
   const isKept = ({ column }: TimeDefault): boolean => row[column] !== unknown || !Object.hasOwn(written, column)
-  if ((before === null || rowsWithDefaults.has(before)) && schema.timeDefaults?.every(isKept) === true) rowsWithDefaults.add(row)
+  const bound = before === null ? new Date(earliestMsOf(table)) : bounds.get(before)
+  if (bound !== undefined && table.schema.timeDefaults?.every(isKept) === true) bounds.set(row, bound)
 }
 
 /** Matches the parts of a default that stores the clock's time as it is. */
@@ -30,10 +33,8 @@ const defaultsToNow = ({ schema, computed }: BoundTable, column: string): boolea
   isDate(schema.columns.get(column)?.type.store(new Date('2000-01-01'))) &&
   !computed.includes(column)
 
-const earliestMsOf = ({ insertTimes: { clockUs } }: BoundTable): number => Math.floor(clockUs / 1_000) - marginMs
-
 export const earliestDefaultOf = (table: BoundTable, row: PredictedRow, column: string): Date | undefined =>
-  rowsWithDefaults.has(row) && defaultsToNow(table, column) ? new Date(earliestMsOf(table)) : undefined
+  defaultsToNow(table, column) ? bounds.get(row) : undefined
 
 /** Each segment ends with a reading of the clock. This takes another one, if the last is too old for one of the bounds. */
 export async function readClockIfNeeded(table: BoundTable, selections: readonly Selection[]): Promise<void> {

@@ -16,34 +16,41 @@ const extraRows = [32, 128, 512, 2_048]
 const clockLeadMs = 3_000
 
 /**
- * `earlierCount` is the number of read-aheads for this group and shape. Returns null if another one would not help, or
- * would lock rows that are unrelated to the requests.
+ * `earlierCount` is the number of read-aheads for this group and shape. `hasMoved` is true if a rerun has asked for other rows.
+ * Returns null if another read-ahead would not help, or would lock rows that are unrelated to the requests.
  */
-export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCount: number): Filter | null {
+export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCount: number, hasMoved: boolean): Filter | null {
   const [first] = requests
   const { table, kind, selection } = first
   const extra = extraRows[earlierCount]
   const limit = requests.reduce((most, each) => Math.max(most, each.selection.limit), 0)
   const hasLimit = limit <= findRowsMax
   if (extra === undefined || (!hasLimit && requests.every(({ text }) => text === first.text))) return null
+  const isHotGroup = hasMoved && selection.conditions.some(({ operator }) => operator === '=')
   const testOf = ({ tests }: Filter, place: number): Test => tests[place] as Test
   const coversAll = (test: Test, place: number): boolean => requests.every((each) => test.covers(testOf(each, place)))
 
-  /** Returns a condition that covers those of all requests at this place, or null. */
-  function covering(condition: Condition, place: number): Condition | null {
-    if (coversAll(testOf(first, place), place)) return condition
+  /** Returns a condition that covers those of all requests at this place, none if it can be left out, or null. */
+  function covering(condition: Condition, place: number): Condition[] | null {
+    const { column, operator } = condition
+    if (coversAll(testOf(first, place), place)) return [condition]
     const wider = new Filter(table, kind, { ...selection, conditions: [withLead(condition)] })
-    if (coversAll(testOf(wider, 0), place)) return withLead(condition)
+    if (coversAll(testOf(wider, 0), place)) return [withLead(condition)]
+    const [order] = selection.order
+    const startsList = hasLimit && order?.column === column && operator.startsWith(order.isDescending ? '<' : '>')
+    if (kind === 'count' || operator === '<>' || (isHotGroup && operator !== 'in' && !startsList)) return []
     const widest = requests.reduce((best, each) => (testOf(each, place).covers(testOf(best, place)) ? each : best))
-    return hasLimit && coversAll(testOf(widest, place), place) ? (widest.selection.conditions[place] as Condition) : null
+    return hasLimit && coversAll(testOf(widest, place), place) ? [widest.selection.conditions[place] as Condition] : null
   }
 
   const conditions = selection.conditions.map(covering)
-  const dropsRange = selection.conditions.some(({ operator }, place) => conditions[place] === null && operator !== '<>')
-  const dropsAfter = selection.after !== null && !coversAll(testOf(first, conditions.length), conditions.length)
-  if (kind === 'find' && (dropsRange || dropsAfter)) return null
-  const kept = conditions.filter((condition) => condition !== null)
-  return new Filter(table, kind, { ...selection, conditions: kept, limit: hasLimit ? limit + extra : 4 * extra })
+  if (conditions.includes(null) || (selection.after !== null && !coversAll(testOf(first, conditions.length), conditions.length)))
+    return null
+  return new Filter(table, kind, {
+    ...selection,
+    conditions: conditions.flat() as Condition[],
+    limit: hasLimit ? limit + extra : 4 * extra,
+  })
 }
 
 function withLead(condition: Condition): Condition {

@@ -25,7 +25,7 @@ describe('a list', () => {
     expect(await club.batch(score, score, score)).toEqual([0, 1, 2])
   })
 
-  it('of a readOnly table stays while another list gets a newer version of its row', async () => {
+  it('of a readOnly table gets the newer version of its row that another list has read', async () => {
     const { handle } = await openDatabase('sqlite', items)
     const shop = await startSteps({ item: table(handle, 'item', { readOnly: true }).key('id') })
     let version = 0
@@ -34,7 +34,8 @@ describe('a list', () => {
       return storeFound.call(this, wave > 9 ? rows : rows.map((row) => ({ ...row, n: ++version })), wave)
     })
     afterTest(() => store.mockRestore())
-    await shop.batch(async ({ item }) => void (await Promise.all([item.find({ tag: 'b' }), item.find({ tag: 'b' }, { limit: 1 })])))
+    const both: Step = async ({ item }) => accept(await Promise.all([item.find({ tag: 'b' }), item.find({ tag: 'b' }, { limit: 1 })]))
+    expect(await shop.batch(both)).toMatchObject([[[{ n: 2 }], [{ n: 2 }]]])
     expect(store).toHaveBeenCalledTimes(2)
   })
 })

@@ -21,7 +21,7 @@ import { adviceForMissingKey, nextIdProblemOf } from './id-column.ts'
 import { type CallContext, countSelection, findRowsMax, findSelection } from './read-arguments.ts'
 import { mapRow, mapValue } from './mapped-rows.ts'
 import { type DeclaredTable, noSuchColumn } from './schemas.ts'
-import { shapeOf, type WriteMethod } from './row-writes.ts'
+import { shapeOf, type Write, type WriteMethod } from './row-writes.ts'
 import { SnapshotCheck } from './snapshot-check.ts'
 
 /** The arguments of each method, and what to do instead of passing more. */
@@ -223,6 +223,11 @@ function remedyFor(call: string, value: unknown, isKey: boolean): string {
   return `Use JSON.stringify() or the column option json for a JSON column${call === 'update' ? ', and add() to increment a number' : ''}.`
 }
 
+interface WriteOptions extends Pick<Write, 'hasDefaultKey'> {
+  readonly add?: readonly string[]
+  readonly insertOnly?: readonly string[]
+}
+
 class TableHandle extends ReadHandle<BoundTable> {
   readonly #declared: DeclaredTable
   readonly #table: BoundTable
@@ -277,9 +282,11 @@ class TableHandle extends ReadHandle<BoundTable> {
     this.refuseExtra('insert', extra)
     const values: Record<string, SqlValue> = {}
     const names = this.copy('insert', row, values)
-    this.#fill('insert', 'default', this.#declared.mapping?.withDefault, values, names)
+    const { keyColumns, mapping } = this.#declared
+    const hasDefaultKey = keyColumns.length === 1 && values[keyColumns[0] as string] === undefined
+    this.#fill('insert', 'default', mapping?.withDefault, values, names)
     this.#checkNewRow('insert', values, names)
-    this.#write('insert', values, names)
+    this.#write('insert', values, names, { hasDefaultKey })
   }
 
   upsert(row: unknown, given: unknown = {}, ...extra: unknown[]): void {
@@ -308,7 +315,7 @@ class TableHandle extends ReadHandle<BoundTable> {
     if (clash !== undefined)
       throw this.misuse('upsert', `cannot add to '${this.nameOf(clash)}', which is part of the key or of insertOnly.`)
     this.#checkAmounts('upsert', values, add)
-    this.#write('upsert', values, names, add, insertOnly)
+    this.#write('upsert', values, names, { add, insertOnly })
   }
 
   update(key: unknown, changes: unknown, ...extra: unknown[]): void {
@@ -401,11 +408,11 @@ class TableHandle extends ReadHandle<BoundTable> {
     }
   }
 
-  #write(method: WriteMethod, values: Row, names: readonly string[], add?: readonly string[], insertOnly?: readonly string[]): void {
+  #write(method: WriteMethod, values: Row, names: readonly string[], { add, insertOnly, hasDefaultKey = false }: WriteOptions = {}): void {
     this.#access.countCall(true)
     if (this.#declared.options.readOnly === true) throw this.misuse(method, 'is not allowed, because the table is declared readOnly.')
     const table = this.#table
-    this.#access.write({ shape: shapeOf(table, method, names, add, insertOnly), values, id: idOf(table, table.key, values) })
+    this.#access.write({ shape: shapeOf(table, method, names, add, insertOnly), values, id: idOf(table, table.key, values), hasDefaultKey })
   }
 }
 

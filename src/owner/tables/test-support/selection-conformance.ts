@@ -1,4 +1,5 @@
 /** The shared test suite for `find` and `count`: their results, and the number of waves that a hot key needs. */
+import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { afterTest } from '../../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../../test/support/tables.ts'
@@ -26,7 +27,12 @@ async function startAuction(engine: Engine, stored = 0) {
       ...bids,
     ].join('; '),
   )
-  const app = await startSteps({ lots: table(database.handle, 'lot').key('id'), bids: table(database.handle, 'bid').key('id') })
+  let lastId = 1_000
+  const columns = { id: { default: () => ++lastId } }
+  const app = await startSteps({
+    lots: table(database.handle, 'lot').key('id'),
+    bids: table(database.handle, 'bid', { columns }).key('id'),
+  })
   const load = vi.spyOn(RowCache.prototype, 'load')
   afterTest(() => load.mockRestore())
   /** Returns the most waves that one segment has needed since the last call. */
@@ -112,6 +118,30 @@ export function selectionsOn(engine: Engine): void {
       expect(auction.waves()).toBeLessThanOrEqual(2)
     })
 
+    it('reads a range that each command widens', async () => {
+      const auction = await startAuction(engine, 20)
+      const raise: Step = async ({ lots, bids }) => {
+        const { price } = await lots.get(1)
+        lots.update(1, { price: price + 1 })
+        return accept((await bids.find({ lot: 1, amount: { lte: price } })).length)
+      }
+      expect(await auction.batch(...Array(20).fill(raise))).toEqual(range(20))
+      expect(auction.waves()).toBe(3)
+    })
+
+    it('reads on after it has found a new row with a default key', async () => {
+      const auction = await startAuction(engine)
+      const outbid: Step = async ({ lots, bids }) => {
+        await lots.get(1)
+        const [best] = await bids.find({ lot: 1 }, { orderBy: { amount: 'desc' }, limit: 1 })
+        const count = await bids.count({ lot: 1 })
+        bids.insert({ lot: 1, amount: (best?.amount ?? 0) + 1 })
+        return accept(count)
+      }
+      expect(await auction.batch(...Array(20).fill(outbid))).toEqual(range(20))
+      expect(auction.waves()).toBe(3)
+    })
+
     it('keeps a large count up to date without reading its rows', async () => {
       const auction = await startAuction(engine, 200)
       const toggle =
@@ -172,6 +202,21 @@ export function selectionsOn(engine: Engine): void {
       for (const times of advance.mock.contexts as InsertTimes[]) times.clockUs -= 3_600e6
       expect(await auction.batch(...range(8).map(limited))).toEqual(range(8).map((index) => index + 1))
       expect(auction.waves()).toBe(1)
+    })
+
+    it('does not take the default time of a sent row to be later than a new reading of the clock', async () => {
+      const auction = await startAuction(engine)
+      const insert: Step = ({ bids }) => bids.insert({ id: 1, lot: 1, amount: 1 })
+      const remove: Step = async ({ lots, bids }) => {
+        if ((await bids.get(1)) === null) return accept()
+        await lots.get(1)
+        const where = { placed: { gt: new Date(Date.now() + 100) } }
+        await sleep(700)
+        await bids.count(where)
+        bids.delete(1)
+        return accept(await bids.count(where))
+      }
+      expect(await auction.batch(insert, remove)).toEqual([null, 0])
     })
 
     it('does not take a default time to be later than a time in the future', async () => {
