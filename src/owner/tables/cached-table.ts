@@ -33,6 +33,8 @@ export class CachedTable {
   requested: Lookup[] = []
   /** True once the rows of a shared statement could not be matched to their keys. Each `get` then has its own statement. */
   readsAlone = false
+  /** The same for `find` by equal values. Each `find` then has its own query within the statement. */
+  findsApart = false
   /** The inverse of `ids`, as `addIds` has left it. */
   readonly #callsById = new Map<unknown, string>()
   /** The last key of `ids`, as `addIds` has left it. */

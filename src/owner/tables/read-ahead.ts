@@ -32,13 +32,15 @@ export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCou
 
   /** Returns a condition that covers those of all requests at this place, none if it can be left out, or null. */
   function covering(condition: Condition, place: number): Condition[] | null {
-    const { column, operator } = condition
+    const { column, operator, values } = condition
     if (coversAll(testOf(first, place), place)) return [condition]
     const wider = new Filter(table, kind, { ...selection, conditions: [withLead(condition)] })
     if (coversAll(testOf(wider, 0), place)) return [withLead(condition)]
     const [order] = selection.order
     const startsList = hasLimit && order?.column === column && operator.startsWith(order.isDescending ? '<' : '>')
-    if (kind === 'count' || operator === '<>' || (isHotGroup && operator !== 'in' && !startsList)) return []
+    const mayWiden = kind === 'count' || (isHotGroup && operator !== 'in' && !startsList)
+    // A time stays in the statement, because SQLite may refuse it.
+    if (operator === '<>' || (mayWiden && !isDate(values[0]))) return []
     const widest = requests.reduce((best, each) => (testOf(each, place).covers(testOf(best, place)) ? each : best))
     return hasLimit && coversAll(testOf(widest, place), place) ? [widest.selection.conditions[place] as Condition] : null
   }

@@ -1,10 +1,15 @@
 /** Sends the selections that the handlers of a wave have requested from one table. Those of one shape share a statement. */
+import type { Row } from '../../databases/contract.ts'
+import type { Selection } from '../../databases/selection-contract.ts'
 import { countEach, selectEach } from '../../databases/sql/selections.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { PlannedRead } from './cached-selections.ts'
 import type { CachedTable } from './cached-table.ts'
 import { readClockIfNeeded } from './default-time-bounds.ts'
+import { idOf } from './declared-table-registry.ts'
+import { findRowsMax } from './read-arguments.ts'
+import { select } from './row-writes.ts'
 import { RowCount, RowList } from './selection-results.ts'
 
 /** The maximum number of statements for the selections of one table in one wave. */
@@ -45,12 +50,23 @@ export function readSelections(
     const { filter, aheadOf } = reads[0]
     const columns = filter.kind === 'count' ? [...new Set([...key, ...(aheadOf?.[0].columns ?? [])])] : undefined
     const lock = isWritable && columns === undefined
-    const lists = await selectEach(database, schema.name, selections, { lock, rowKey: key, columns, waitsForWriters })
+    const wheres = aheadOf === null && !cache.findsApart ? equalValuesOf(table, selections) : null
+    const lists = await (wheres === null
+      ? selectEach(database, schema.name, selections, { lock, rowKey: key, columns, waitsForWriters })
+      : selectTogether(table, wheres, waitsForWriters))
     return () => {
+      if (lists === null) {
+        cache.findsApart = true
+        return 0
+      }
       for (const [index, rows] of lists.entries()) {
         const read = reads[index] as PlannedRead
         const cached = columns === undefined ? cache.storeFound(rows, wave.number) : rows
-        cache.selections.store(read, new RowList(read.filter, cached, rows.length === selections[index]?.limit), wave.number)
+        cache.selections.store(
+          read,
+          new RowList(read.filter, cached, wheres === null && rows.length === selections[index]?.limit),
+          wave.number,
+        )
       }
       return lists.reduce((sum, rows) => sum + rows.length, 0)
     }
@@ -68,4 +84,24 @@ export function readSelections(
     planned.map(({ filter }) => filter.selection),
   )
   return [...sent, clock.then(() => () => 0)]
+}
+
+/** Returns the values of each selection, if the selections only compare for equality, in a way that is certain. */
+function equalValuesOf(table: BoundTable, selections: readonly Selection[]): Row[] | null {
+  const [{ conditions, order }] = selections as [Selection]
+  if (order.length > 0 || conditions.some(({ operator }) => operator !== '=')) return null
+  const wheres = selections.map((each) => Object.fromEntries(each.conditions.map(({ column, values }) => [column, values[0] ?? null])))
+  return wheres.every((where) => idOf(table, Object.keys(where), where) !== null) ? wheres : null
+}
+
+/**
+ * Reads the rows for all values with one condition, which scans a table without an index only once. Resolves with null
+ * if there are too many rows, or if only the database knows which values a row has matched.
+ */
+async function selectTogether(table: BoundTable, wheres: readonly Row[], waitsForWriters: boolean): Promise<Row[][] | null> {
+  const columns = Object.keys(wheres[0] as Row)
+  const rows = await select(table, wheres, findRowsMax + 1, waitsForWriters)
+  const ids = wheres.map((where) => idOf(table, columns, where))
+  const [wanted, byId] = [new Set(ids), groupBy(rows, (row) => idOf(table, columns, row))]
+  return rows.length <= findRowsMax && [...byId.keys()].every((id) => wanted.has(id)) ? ids.map((id) => byId.get(id) ?? []) : null
 }

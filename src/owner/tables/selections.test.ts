@@ -2,6 +2,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { afterTest } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
+import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { accept, table } from '../../index.ts'
 import { CostAccounting } from '../costs/handler-time-accounting.ts'
 import { CachedTable } from './cached-table.ts'
@@ -37,6 +38,37 @@ describe('a list', () => {
     const both: Step = async ({ item }) => accept(await Promise.all([item.find({ tag: 'b' }), item.find({ tag: 'b' }, { limit: 1 })]))
     expect(await shop.batch(both)).toMatchObject([[[{ n: 2 }], [{ n: 2 }]]])
     expect(store).toHaveBeenCalledTimes(2)
+  })
+})
+
+describe('finds by equal values', () => {
+  it('share one condition, so that a table without an index is scanned once', async () => {
+    const shop = await startItems('sqlite')
+    const run = vi.spyOn(DatabaseMethods.prototype, 'run')
+    afterTest(() => run.mockRestore())
+    const steps = ['a', 'b', 'c'].map(
+      (tag): Step =>
+        async ({ item }) =>
+          accept((await item.find({ tag })).length),
+    )
+    expect(await shop.batch(...steps)).toEqual([2, 1, 0])
+    expect(run.mock.calls.filter(([call]) => 'table' in call).map(([{ method }]) => method)).toEqual(['selectIn'])
+  })
+})
+
+describe('a date as a bound', () => {
+  it("is refused if the column's default stores times in another format", async () => {
+    const formats = ['current_timestamp', "(datetime('subsec'))", '(unixepoch())', "(strftime('%s'))", "(strftime('%Y-%m-%dT%H:%M:%fZ'))"]
+    const columns = formats.map((sql, index) => `t${index} default ${sql}`)
+    const { handle } = await openDatabase('sqlite', `create table hit (id integer primary key, ${columns}); insert into hit default values`)
+    const site = await startSteps({ hits: table(handle, 'hit').key('id') })
+    const hourAgo = new Date(Date.now() - 3_600_000)
+    const steps = formats.map(
+      (_, index): Step =>
+        async ({ hits }) =>
+          accept(await hits.count({ [`t${index}`]: { gte: hourAgo } })),
+    )
+    expect(await site.batch(...steps)).toEqual([...Array(4).fill(expect.stringContaining('stores times in another format')), 1])
   })
 })
 

@@ -60,6 +60,9 @@ const generatedColumnRefused = /cannot (?:INSERT into|UPDATE) generated column/
 const notNullQuery = `select name from pragma_table_xinfo(?)
 where "notnull" or pk and not exists (select 1 from pragma_index_list(?) where origin = 'pk')`
 
+/** Matches a default that stores a time, but not as ISO text. */
+const hasOtherTimeFormat = /\b(?:current_timestamp\b|(?:datetime|unixepoch|julianday)\s*\(|strftime\s*\(\s*'(?![^']*T))/i
+
 const listExpansion: ListExpansionOptions = { pads: true }
 
 export class DatabaseMethods {
@@ -259,7 +262,7 @@ export class DatabaseMethods {
           notNull ??= this.#withStatement(notNullQuery, (statement) => allRows(this.#database, statement, [table, table]))
           return !notNull.some(({ name }) => name === column)
         },
-        bound: (column, valuesIn) => bind(column, valuesIn(selection)[0]),
+        bound: (column, valuesIn) => bind(column, this.#checkBound(table, column, valuesIn(selection)[0])),
         key: (column, valuesIn) => bind(column, valuesIn(selection)[0]),
         oneOf: (column, valuesIn) => {
           const { values } = this.#keysIn(table, column, valuesIn(selection))
@@ -278,6 +281,15 @@ export class DatabaseMethods {
       return this.#withStatement(`${head} where ${where}${rest}`, (statement) => exactRows(this.#database, statement, parameters))
     })
     return packRows(lists.flat())
+  }
+
+  /** A date is bound as ISO text. Within one day, that is sorted after every time of SQLite's own format, which has a space for the T. */
+  #checkBound(table: string, column: string, value: SqlValue | undefined): SqlValue | undefined {
+    if (!isDate(value) || !hasOtherTimeFormat.test(this.#keys.get(table).defaults.get(asciiLowerCase(column)) ?? '')) return value
+    throw new HeadraceError(
+      'statement-refused',
+      `A Date cannot be compared with '${column}' of '${table}', whose default stores times in another format. Pass a value in that format, such as '2026-01-31 12:00:00' for current_timestamp.`,
+    )
   }
 
   #selectList({ columns }: InternalSelectOptions): string {
