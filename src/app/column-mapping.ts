@@ -1,6 +1,6 @@
 /**
  * Translates between a table's *properties*, which handlers use, and its *columns*, which the database has. Only a table
- * with the option `casing`, `columns` or `hideOtherColumns` has a mapping. `owner/tables/table-handle.ts` applies it.
+ * with the option `casing`, `columns` or `hideOtherColumns` has a mapping. `owner/tables/read-handle.ts` applies it.
  */
 import type { SqlValue } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'

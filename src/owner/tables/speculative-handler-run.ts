@@ -20,7 +20,7 @@ import { rowsIn, TableAccess, warnOfLateUse } from './table-access-base-class.ts
 import { findRowsMax } from './read-arguments.ts'
 import { Filter } from './selection-filter.ts'
 import { withChanges } from './selection-results.ts'
-import { tooManyRows } from './table-handle.ts'
+import { tooManyRows } from './read-handle.ts'
 import { type BoundTable, reliesOnLocks } from './bound-table.ts'
 import { idOf, type PredictedRow } from './declared-table-registry.ts'
 import { type LookupResult, hasUnknown, isSameResult, type Lookup, reservationOf } from './lookups.ts'
