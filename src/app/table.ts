@@ -211,7 +211,7 @@ export function table<R extends RowOf<R> = Row, New = Partial<R>, Defaulted exte
   options?: TableOptions<NoInfer<R>>,
 ): KeylessTable<R, New, Defaulted>
 /** Declares a table whose rows have values that need a conversion, such as JSON. */
-export function table<R extends object, New = Partial<R>, Defaulted extends keyof R = never>(
+export function table<R extends object = Row, New = Partial<R>, Defaulted extends keyof R = never>(
   database: DatabaseHandle,
   name: string,
   options: TableOptions<NoInfer<R>> & Conversions<NoInfer<R>>,

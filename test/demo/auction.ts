@@ -11,7 +11,11 @@ export const uuidOf = (number: number): string => `00000000-0000-4000-8000-${Str
 export async function createAuctionTables(url: string): Promise<void> {
   const client = new pg.Client(url)
   await client.connect()
-  await client.query(readFileSync(new URL('../../examples/auction/schema.sql', import.meta.url), 'utf8')).finally(() => client.end())
+  try {
+    await client.query(readFileSync(new URL('../../examples/auction/schema.sql', import.meta.url), 'utf8'))
+  } finally {
+    await client.end()
+  }
 }
 
 export async function startAuction(definition: App, options: TestAppOptions = {}): Promise<TestApp> {

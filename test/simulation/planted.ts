@@ -30,7 +30,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a table command keeps its result although an earlier command of the batch has changed a row that the table command read.
-  'all-or-none/validation': [['owner/tables/speculative-handler-run.js', 'this.#cache.peek(lookup) !== found', 'false']],
+  'all-or-none/validation': [['owner/tables/speculative-handler-run.js', '!isSameResult(this.#cache.peek(lookup), found)', 'false']],
   // Bug: the result that is stored in home differs from the result that the caller receives.
   'same-answer': [
     [

@@ -1,4 +1,4 @@
+/** Tells a test file which version of Drizzle it runs against. See test/support/drizzle-1.ts. */
 import * as drizzle from 'drizzle-orm'
 
-/** Whether this run of a test file uses Drizzle 1.0. See test/support/drizzle-1.ts. */
 export const isDrizzle1 = 'defineRelations' in drizzle
