@@ -67,6 +67,13 @@ const rankedTypes: Record<Engine, [type: string, values: fc.Arbitrary<NonNull>, 
     ['date', days],
     ['varbinary(9)', bytes],
     ['binary(3)', bytes],
+    [
+      'blob',
+      fc.oneof(
+        bytes,
+        bytes.map((end) => Uint8Array.from([...Array(2_000).fill(97), ...end])),
+      ),
+    ],
     ['varchar(9) collate utf8mb4_bin', texts],
     ['char(9) collate utf8mb4_bin', texts],
     ['varchar(9) collate utf8mb4_general_ci', texts, false],

@@ -99,7 +99,7 @@ export class CachedTable {
 
   /**
    * Records the lock that a write will take on a row that is not locked yet. `wave` will send the write. No other
-   * transaction asks for the lock of a new id, which comes from `nextId` or from the key's `default`.
+   * transaction asks for the lock of a new id, which comes from `nextId` or is random.
    */
   predictLock({ shape: { method, createsRows } }: Write, id: string, wave: number, isNewId: boolean): void {
     if (method === 'delete') this.#deletedUnread.add(id)

@@ -184,7 +184,7 @@ export class RowCache {
     if (!isLocked && needsLock(write) && !(shape.createsRows && id !== null && cache.rows.get(id) === null)) this.#log.lockFirst(write)
     const isNewId = shape.createsRows && this.isNewId(table, index, values)
     if (!isLocked && id !== null && shape.sideEffectFallback === null)
-      cache.predictLock(write, id, this.waves + 1, isNewId || write.hasDefaultKey === true)
+      cache.predictLock(write, id, this.waves + 1, isNewId || write.hasRandomKey === true)
     // The new row may take an id that a later command has reserved, or a number above that id.
     if (shape.createsRows && table.schema.sequences === null && !isNewId) this.#dropIds(table)
     if (shape.createsRows) for (const source of idSourcesAdvancedBy(table, values)) this.#dropIds(source)

@@ -51,8 +51,8 @@ export interface Write {
   readonly values: Row
   /** The row's key, encoded as a string by `idOf`. */
   readonly id: string | null
-  /** True if the key is one column, and its option `default` has made up the value. */
-  readonly hasDefaultKey?: boolean
+  /** True if the key is one column, and its option `default` has made up a random id. */
+  readonly hasRandomKey?: boolean
 }
 
 /**

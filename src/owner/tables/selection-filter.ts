@@ -5,6 +5,7 @@
 import type { Condition, OrderColumn, Selection } from '../../databases/selection-contract.ts'
 import { compareRanks } from '../../databases/sql/ranks.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
+import { isDate } from '../../std/date.ts'
 import type { BoundTable } from './bound-table.ts'
 import { foldedValue, literalOf, type PredictedRow } from './declared-table-registry.ts'
 import { earliestDefaultOf } from './default-time-bounds.ts'
@@ -34,8 +35,10 @@ export class Filter {
     const { conditions, order, after, limit } = selection
     const tests: Test[] = conditions.map((condition) => new ConditionTest(table, condition))
     let shape: string = kind
-    for (const { column, operator } of conditions) shape += `\0${column}\0${operator}`
-    for (const { column, isDescending } of order) shape += `\0${column}\0${isDescending} ${after && after[column] === null}`
+    // SQLite may refuse a date as a bound, so a read with a text must not answer it.
+    for (const { column, operator, values } of conditions) shape += `\0${column}\0${operator} ${isDate(values[0])}`
+    for (const { column, isDescending } of order)
+      shape += `\0${column}\0${isDescending} ${after && (after[column] === null || typeof after[column])}`
     if (after !== null) tests.push(new AfterTest(table, order, after))
     this.table = table
     this.kind = kind

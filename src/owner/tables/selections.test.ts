@@ -58,7 +58,15 @@ describe('finds by equal values', () => {
 
 describe('a date as a bound', () => {
   it("is refused if the column's default stores times in another format", async () => {
-    const formats = ['current_timestamp', "(datetime('subsec'))", '(unixepoch())', "(strftime('%s'))", "(strftime('%Y-%m-%dT%H:%M:%fZ'))"]
+    const formats = [
+      'current_date',
+      "(strftime('%F %T'))",
+      'current_timestamp',
+      "(datetime('subsec'))",
+      '(unixepoch())',
+      "(strftime('%s'))",
+      "(strftime('%Y-%m-%dT%H:%M:%fZ', datetime('now')))",
+    ]
     const columns = formats.map((sql, index) => `t${index} default ${sql}`)
     const { handle } = await openDatabase('sqlite', `create table hit (id integer primary key, ${columns}); insert into hit default values`)
     const site = await startSteps({ hits: table(handle, 'hit').key('id') })
@@ -68,7 +76,17 @@ describe('a date as a bound', () => {
         async ({ hits }) =>
           accept(await hits.count({ [`t${index}`]: { gte: hourAgo } })),
     )
-    expect(await site.batch(...steps)).toEqual([...Array(4).fill(expect.stringContaining('stores times in another format')), 1])
+    expect(await site.batch(...steps)).toEqual([...Array(6).fill(expect.stringContaining('stores times in another format')), 1])
+
+    const bounds = [...Array.from({ length: 9 }, (_, index) => `200${index}`), hourAgo]
+    const counts = await site.batch(
+      ...bounds.map(
+        (gte): Step =>
+          async ({ hits }) =>
+            accept(await hits.count({ t2: { gte } })),
+      ),
+    )
+    expect(counts).toEqual([...Array(9).fill(1), expect.stringContaining('stores times in another format')])
   })
 })
 

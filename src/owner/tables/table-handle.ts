@@ -24,7 +24,10 @@ export function tablesOf(bindings: readonly Binding[], access: TableAccess): obj
 
 const isTimeValue = (value: unknown): boolean => isDate(value) || (typeof value === 'string' && /^\d{4}-\d\d-\d\d[ T]\d\d:/.test(value))
 
-interface WriteOptions extends Pick<Write, 'hasDefaultKey'> {
+/** Matches a uuid, a cuid, a nanoid or a ULID, but no date, counter or word. */
+const randomId = /^[\w-]{20,}$/
+
+interface WriteOptions extends Pick<Write, 'hasRandomKey'> {
   readonly add?: readonly string[]
   readonly insertOnly?: readonly string[]
 }
@@ -84,10 +87,10 @@ class TableHandle extends ReadHandle<BoundTable> {
     const values: Record<string, SqlValue> = {}
     const names = this.copy('insert', row, values)
     const { keyColumns, mapping } = this.#declared
-    const hasDefaultKey = keyColumns.length === 1 && values[keyColumns[0] as string] === undefined
+    const omittedKey = keyColumns.length === 1 ? keyColumns.find((column) => values[column] === undefined) : undefined
     this.#fill('insert', 'default', mapping?.withDefault, values, names)
     this.#checkNewRow('insert', values, names)
-    this.#write('insert', values, names, { hasDefaultKey })
+    this.#write('insert', values, names, { hasRandomKey: omittedKey !== undefined && randomId.test(String(values[omittedKey])) })
   }
 
   upsert(row: unknown, given: unknown = {}, ...extra: unknown[]): void {
@@ -209,10 +212,10 @@ class TableHandle extends ReadHandle<BoundTable> {
     }
   }
 
-  #write(method: WriteMethod, values: Row, names: readonly string[], { add, insertOnly, hasDefaultKey = false }: WriteOptions = {}): void {
+  #write(method: WriteMethod, values: Row, names: readonly string[], { add, insertOnly, hasRandomKey = false }: WriteOptions = {}): void {
     this.#access.countCall(true)
     if (this.#declared.options.readOnly === true) throw this.misuse(method, 'is not allowed, because the table is declared readOnly.')
     const table = this.#table
-    this.#access.write({ shape: shapeOf(table, method, names, add, insertOnly), values, id: idOf(table, table.key, values), hasDefaultKey })
+    this.#access.write({ shape: shapeOf(table, method, names, add, insertOnly), values, id: idOf(table, table.key, values), hasRandomKey })
   }
 }

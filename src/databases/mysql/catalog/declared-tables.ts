@@ -222,6 +222,7 @@ const integerBits: Readonly<Record<string, number>> = { tinyint: 8, smallint: 16
 const datetimeMsMax = Date.UTC(10_000, 0, 1)
 
 const isSortedWhole = (value: NonNull): boolean => (value as string | Uint8Array).length <= sortedLengthMax
+const sortedBytesRank = (value: NonNull) => (isSortedWhole(value) ? bytesRank(value) : null)
 
 /** MySQL's JSON parser may get the last bit of a longer number wrong. */
 const jsonDigitsMax = 15
@@ -238,7 +239,7 @@ function valueTypeOf(column: Row, isMariadb: boolean): ValueType {
     return types.withConversion(types.integer(min, max), types.booleanAsNumber)
   }
   if (flags !== '') return types.opaque
-  if (name.endsWith('blob')) return types.bytes(0, Math.min(length, 1_000_000))
+  if (name.endsWith('blob')) return { ...types.bytes(0, Math.min(length, 1_000_000)), rank: sortedBytesRank }
   if (/^(var)?char$/.test(name)) return textTypeOf(column, length)
   // The TEXT types report their length in bytes, and a character takes up to four bytes.
   if (name.endsWith('text')) return textTypeOf(column, Math.min(length / 4, 1_000_000))
@@ -256,7 +257,7 @@ function valueTypeOf(column: Row, isMariadb: boolean): ValueType {
     case 'varbinary':
       return {
         ...types.withConversion(types.bytes(name === 'binary' ? length : 0, length), textAsBytes),
-        rank: (value) => (isSortedWhole(value) ? bytesRank(value) : null),
+        rank: sortedBytesRank,
       }
     case 'uuid':
       return mariadbUuid

@@ -60,8 +60,7 @@ const generatedColumnRefused = /cannot (?:INSERT into|UPDATE) generated column/
 const notNullQuery = `select name from pragma_table_xinfo(?)
 where "notnull" or pk and not exists (select 1 from pragma_index_list(?) where origin = 'pk')`
 
-/** Matches a default that stores a time, but not as ISO text. */
-const hasOtherTimeFormat = /\b(?:current_timestamp\b|(?:datetime|unixepoch|julianday)\s*\(|strftime\s*\(\s*'(?![^']*T))/i
+const readsClock = /\bcurrent_(?:timestamp|date)\b|\b(?:date|datetime|unixepoch|julianday|strftime)\s*\(/i
 
 const listExpansion: ListExpansionOptions = { pads: true }
 
@@ -285,7 +284,9 @@ export class DatabaseMethods {
 
   /** A date is bound as ISO text. Within one day, that is sorted after every time of SQLite's own format, which has a space for the T. */
   #checkBound(table: string, column: string, value: SqlValue | undefined): SqlValue | undefined {
-    if (!isDate(value) || !hasOtherTimeFormat.test(this.#keys.get(table).defaults.get(asciiLowerCase(column)) ?? '')) return value
+    const sql = isDate(value) ? (this.#keys.get(table).defaults.get(asciiLowerCase(column)) ?? '') : ''
+    const isIso = (statement: StatementSyncInstance): boolean => allRows(this.#database, statement, []).length > 0
+    if (!readsClock.test(sql) || this.#withStatement(`select 1 where (${sql}\n) like '____-__-__T%'`, isIso)) return value
     throw new HeadraceError(
       'statement-refused',
       `A Date cannot be compared with '${column}' of '${table}', whose default stores times in another format. Pass a value in that format, such as '2026-01-31 12:00:00' for current_timestamp.`,

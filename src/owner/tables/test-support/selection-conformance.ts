@@ -1,4 +1,5 @@
 /** The shared test suite for `find` and `count`: their results, and the number of waves that a hot key needs. */
+import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { afterTest } from '../../../../test/support/apps.ts'
@@ -11,7 +12,7 @@ const commandCount = 150
 const range = (length: number): number[] => Array.from({ length }, (_, index) => index)
 
 /** The bids 1 to `stored` on lot 1 have their id as their amount, and no bidder. */
-async function startAuction(engine: Engine, stored = 0) {
+async function startAuction(engine: Engine, stored = 0, defaultKey: () => string = randomUUID) {
   const time = {
     sqlite: 'text',
     postgres: 'timestamp not null default now()',
@@ -23,15 +24,15 @@ async function startAuction(engine: Engine, stored = 0) {
     [
       'create table lot (id integer primary key not null, leader integer, price integer not null)',
       `create table bid (id integer primary key not null, lot integer not null, bidder integer, amount integer not null, placed ${time})`,
+      'create table offer (id varchar(36) primary key not null, amount integer not null)',
       'insert into lot values (1, -1, 0)',
       ...bids,
     ].join('; '),
   )
-  let lastId = 1_000
-  const columns = { id: { default: () => ++lastId } }
   const app = await startSteps({
     lots: table(database.handle, 'lot').key('id'),
-    bids: table(database.handle, 'bid', { columns }).key('id'),
+    bids: table(database.handle, 'bid').key('id'),
+    offers: table(database.handle, 'offer', { columns: { id: { default: defaultKey } } }).key('id'),
   })
   const load = vi.spyOn(RowCache.prototype, 'load')
   afterTest(() => load.mockRestore())
@@ -129,17 +130,22 @@ export function selectionsOn(engine: Engine): void {
       expect(auction.waves()).toBe(3)
     })
 
-    it('reads on after it has found a new row with a default key', async () => {
-      const auction = await startAuction(engine)
-      const outbid: Step = async ({ lots, bids }) => {
+    it('relies on the lock of a new row only if another transaction may use its key', async () => {
+      const outbid: Step = async ({ lots, offers }) => {
         await lots.get(1)
-        const [best] = await bids.find({ lot: 1 }, { orderBy: { amount: 'desc' }, limit: 1 })
-        const count = await bids.count({ lot: 1 })
-        bids.insert({ lot: 1, amount: (best?.amount ?? 0) + 1 })
+        const [best] = await offers.find({}, { orderBy: { amount: 'desc' }, limit: 1 })
+        const count = await offers.count()
+        offers.insert({ amount: (best?.amount ?? 0) + 1 })
         return accept(count)
       }
-      expect(await auction.batch(...Array(20).fill(outbid))).toEqual(range(20))
-      expect(auction.waves()).toBe(3)
+      const random = await startAuction(engine)
+      expect(await random.batch(...Array(20).fill(outbid))).toEqual(range(20))
+      expect(random.waves()).toBe(3)
+
+      let day = 0
+      const numbered = await startAuction(engine, 0, () => `day-${++day}`)
+      expect(await numbered.batch(...Array(5).fill(outbid))).toEqual(range(5))
+      expect(numbered.waves() > 3).toBe(engine !== 'sqlite')
     })
 
     it('keeps a large count up to date without reading its rows', async () => {
