@@ -39,11 +39,13 @@ export function readsOf(
   const action = random.pick<Action>(['select', 'select', 'select', 'select', 'select', 'count', 'count', 'page'])
   const seenShare = random.pick([0, 0, 0.5, 1])
   const changeShare = random.pick([0, 0.2, 1])
+  // Whether two default times are equal may depend on the clock.
+  const isRepeatable = (column: string): boolean => column !== clock?.column || clock.isDistinct
   const boundOf = (column: string): SqlValue =>
     random.pick([...(values[column] ?? []), ...(bounds[column] ?? [])].filter((each) => each !== null))
 
   function operandOf(column: string, operator: Operator): Value | Value[] {
-    const one = (): Value => (random.chance(seenShare) ? new Seen(boundOf(column)) : boundOf(column))
+    const one = (): Value => (random.chance(seenShare) && isRepeatable(column) ? new Seen(boundOf(column)) : boundOf(column))
     if (operator === 'in') return Array.from({ length: random.pick([0, 1, 2, 2, 3, 5]) }, one)
     return !comparisons.includes(operator) && values[column]?.includes(null) && random.chance(0.35) ? null : one()
   }
@@ -57,9 +59,7 @@ export function readsOf(
         .pick(unbounded.includes(column) ? equalities : operatorSets)
         .map((operator) => [column, operator, operandOf(column, operator)] as const),
     )
-  const sortable = [...new Set([...columns, ...(random.chance(0.2) ? key : [])])].filter(
-    (each) => each !== clock?.column || clock.isDistinct,
-  )
+  const sortable = [...new Set([...columns, ...(random.chance(0.2) ? key : [])])].filter(isRepeatable)
   const ordered = some(random, sortable, random.pick([0, 1, 1, 1, 1, 2, 2])).filter(
     (each) => action !== 'page' || !unbounded.includes(each),
   )

@@ -162,7 +162,8 @@ export function selectionConformance(engine: Engine): void {
       await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 12, all: 300 }) })
     })
 
-    it.skipIf(engine === 'sqlite')('never return a locked list that did not exist, whatever changes while they wait', async () => {
+    const reason = engine === 'sqlite' ? ' (not applicable: SQLite has no row locks)' : ''
+    it.skipIf(reason !== '')(`never return a locked list that did not exist, whatever changes while they wait${reason}`, async () => {
       const { committed, runExternal, rowsOf } = await openShop(
         engine,
         'create table if not exists bid (id integer primary key, amount int not null); create index by_amount on bid (amount)',

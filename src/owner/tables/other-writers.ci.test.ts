@@ -32,7 +32,8 @@ async function start(engine: 'postgres' | 'mariadb', handlerTimeoutMs = 10_000) 
   const { handle, runExternal } = await openDatabase(
     engine,
     `${['plain', 'signup', 'opened', 'child', 'price'].map((name) => `create table ${name} (id varchar(9) primary key, ${columns});`).join('')}
-    create table fixed (id char(9) primary key, ${columns});
+    ${engine === 'postgres' ? 'create domain padded as char(9);' : ''}
+    create table fixed (id ${engine === 'postgres' ? 'padded' : 'char(9)'} primary key, ${columns});
     create table second (number integer primary key, id varchar(9) not null unique, ${columns});
     ${triggers[engine]}`,
   )
@@ -981,7 +982,7 @@ describe.skipIf(noPostgres !== null)(`on PostgreSQL${skipSuffix(noPostgres)}`, {
   it('reports the duplicate key of a row that a policy hides, even if only the database can compare the key', async () => {
     const { handle, runExternal } = await openDatabase(
       'postgres',
-      'create table nick (id char(8) primary key, n integer)',
+      'create domain padded as char(8); create table nick (id padded primary key, n integer)',
       'shop',
       asOwnRole,
     )

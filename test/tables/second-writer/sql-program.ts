@@ -13,8 +13,10 @@ export type RunSql = (sql: string) => Promise<readonly object[]>
 export const tablePrefix = 'raced_'
 
 export function schemaOf(engine: Engine): string[] {
+  // Only the database can compare the values of a domain.
+  const padded = engine === 'postgres' ? 'padded' : 'char(8)'
   const tables = ['room', 'read_only', ...itemTables].flatMap((name) => [
-    `create table ${tablePrefix}${name} (id ${name === 'padded' ? 'char(8)' : 'integer'} not null primary key,
+    `create table ${tablePrefix}${name} (id ${name === 'padded' ? padded : 'integer'} not null primary key,
       grp integer not null, n integer not null, edits integer not null default 0)`,
     `create index ${name}_grp on ${tablePrefix}${name} (grp)`,
   ])
@@ -27,7 +29,7 @@ export function schemaOf(engine: Engine): string[] {
   const countEdit =
     'create function count_edit() returns trigger language plpgsql as $$ begin new.edits = old.edits + 1; return new; end $$'
   const triggers = ['triggered', 'promised'].map((name) => `create trigger ${name}_edits ${triggerOn(tablePrefix + name)}`)
-  return [...tables, ...(engine === 'postgres' ? [countEdit] : []), ...triggers]
+  return [...(engine === 'postgres' ? ['create domain padded as char(8)', countEdit] : []), ...tables, ...triggers]
 }
 
 export function sqlStore(engine: Engine, run: RunSql, name: TableName): Store {
