@@ -43,6 +43,9 @@ interface Read {
   found: LookupResult | undefined
 }
 
+/** The commands that have used a guess to ask for a `find` or `count`. Such a read is repeated after the lock, so the guess is wasted. */
+const withoutGuesses = new WeakSet<object>()
+
 export class SpeculativeRun extends TableAccess {
   readonly command: Command
   readonly entry: Command['entry']
@@ -60,6 +63,7 @@ export class SpeculativeRun extends TableAccess {
   readonly #budget: { work: number }
   readonly #cache: RowCache
   readonly #wake: () => void
+  readonly #mayGuess: boolean
   readonly #reads: Read[] = []
   /** The number of the handler's reads that have been resolved. All reads from this index onwards are pending. */
   #resolvedCount = 0
@@ -74,6 +78,7 @@ export class SpeculativeRun extends TableAccess {
   #idCalls: Map<BoundTable, number> | null = null
   /** The texts of the ids from `nextId` that the engine may give to another row. See `reserved-ids.ts`. */
   #generatedIds: Map<BoundTable, Set<string>> | null = null
+  #hasGuess = false
   #result: unknown
   #hasFailed = false
 
@@ -89,6 +94,7 @@ export class SpeculativeRun extends TableAccess {
     this.entry = command.entry
     this.#cache = cache
     this.#wake = wake
+    this.#mayGuess = !withoutGuesses.has(command.definition as object)
   }
 
   get hasPendingReads(): boolean {
@@ -134,12 +140,12 @@ export class SpeculativeRun extends TableAccess {
       const { lookup } = reads[index] as Read
       if (this.fallback !== null) {
         if (this.#cache.peek(lookup) === undefined) this.fail(null)
-      } else if (!this.#cache.request(lookup) && this.#cache.guess(lookup) === undefined) isResolvable = false
+      } else if (!this.#cache.request(lookup) && this.#guess(lookup) === undefined) isResolvable = false
     }
     if (!isResolvable) return false
     while (!this.isOver && this.#resolvedCount < reads.length) {
       const read = reads[this.#resolvedCount++] as Read
-      read.found = this.#cache.guess(read.lookup) ?? this.#cache.peek(read.lookup)
+      read.found = this.#guess(read.lookup) ?? this.#cache.peek(read.lookup)
       this.#lockWave = Math.max(this.#lockWave, this.#cache.lockWaveOf(read.lookup, read.found as LookupResult))
       const needsOwnLock = this.#resolvedCount > this.#readsBeforeOwnRow && isUnlocked(read)
       const value = needsOwnLock ? this.#fallBack('own-write', read.lookup.table) : this.#valueOf(read)
@@ -221,9 +227,16 @@ export class SpeculativeRun extends TableAccess {
     this.#wake()
   }
 
+  #guess(lookup: Lookup): PredictedRow | undefined {
+    const row = this.#mayGuess ? this.#cache.guess(lookup) : undefined
+    this.#hasGuess ||= row !== undefined
+    return row
+  }
+
   #read(lookup: Lookup, limit = 0): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
+      if (this.#hasGuess && lookup.filter !== null) withoutGuesses.add(this.command.definition as object)
       this.#reads.push({ lookup, limit, writeCount: this.writeCount, lockCount: this.missingRows.lockCount, resolve, found: undefined })
       this.#wake()
     })
