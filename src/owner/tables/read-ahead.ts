@@ -8,7 +8,7 @@
 import type { Condition } from '../../databases/selection-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { findRowsMax } from './read-arguments.ts'
-import { Filter, type Test } from './selection-filter.ts'
+import { Filter, isRange, type Test } from './selection-filter.ts'
 
 /** The further rows of a group's first read-ahead in a segment, of its second, and so on. */
 const extraRows = [32, 128, 512, 2_048]
@@ -57,6 +57,6 @@ export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCou
 
 function withLead(condition: Condition): Condition {
   const { operator, values } = condition
-  if (!isDate(values[0]) || !/^[<>]=?$/.test(operator)) return condition
+  if (!isDate(values[0]) || !isRange(operator)) return condition
   return { ...condition, values: [new Date(values[0].getTime() + (operator.startsWith('<') ? clockLeadMs : -clockLeadMs))] }
 }

@@ -51,7 +51,7 @@ export interface Write {
   readonly values: Row
   /** The row's key, encoded as a string by `idOf`. */
   readonly id: string | null
-  /** True if the key is one column, and its option `default` has made up a random id. */
+  /** True if the key is one column, and its option `default` has made up a random uuid. */
   readonly hasRandomKey?: boolean
 }
 

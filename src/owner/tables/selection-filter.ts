@@ -2,7 +2,7 @@
  * Evaluates a selection in memory. Every answer may be *uncertain*, which is written as null: only the database knows the
  * value of a column, or only the database can compare it. A column that a row lacks counts as such a value.
  */
-import type { Condition, OrderColumn, Selection } from '../../databases/selection-contract.ts'
+import type { Condition, Operator, OrderColumn, Selection } from '../../databases/selection-contract.ts'
 import { compareRanks } from '../../databases/sql/ranks.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
@@ -84,6 +84,11 @@ function compareValues({ schema, catalog }: BoundTable, name: string, a: Predict
   return folded !== null && folded === foldedValue(column, b) ? 0 : null
 }
 
+const isRanked = ({ schema }: BoundTable, column: string, value: NonNull): boolean =>
+  (schema.columns.get(column)?.type.rank?.(value) ?? null) !== null
+
+export const isRange = (operator: Operator): boolean => /^[<>]=?$/.test(operator)
+
 class ConditionTest implements Test {
   readonly text: string
   readonly #table: BoundTable
@@ -122,8 +127,8 @@ class ConditionTest implements Test {
   }
 
   isComparable(): boolean {
-    const { column, values } = this.#condition
-    return values.every((value) => compareValues(this.#table, column, value, value) === 0)
+    const { column, operator, values } = this.#condition
+    return values.every((value) => (isRange(operator) ? isRanked(this.#table, column, value) : this.#isListed(value) === true))
   }
 
   #isListed(value: NonNull): boolean | null {
@@ -136,7 +141,7 @@ class ConditionTest implements Test {
 
   #passesIfDefault(row: PredictedRow): boolean | null {
     const { column, operator, values } = this.#condition
-    const earliest = /^[<>]=?$/.test(operator) ? earliestDefaultOf(this.#table, row, column) : undefined
+    const earliest = isRange(operator) ? earliestDefaultOf(this.#table, row, column) : undefined
     return (compareValues(this.#table, column, earliest, values[0]) ?? 0) > 0 ? operator.startsWith('>') : null
   }
 }
@@ -145,10 +150,12 @@ class AfterTest implements Test {
   readonly text: string
   readonly #compare: (row: PredictedRow) => number | null
   readonly #position: PredictedRow
+  readonly isComparable: () => boolean
 
   constructor(table: BoundTable, order: readonly OrderColumn[], position: NonNullable<Selection['after']>) {
     this.#compare = (row) => compareRows(table, order, row, position)
     this.#position = position
+    this.isComparable = () => Object.entries(position).every(([column, value]) => value === null || isRanked(table, column, value))
     this.text = order.map(({ column }) => literalOf(position[column])).join()
   }
 
@@ -159,9 +166,5 @@ class AfterTest implements Test {
 
   covers(other: AfterTest): boolean {
     return other.text === this.text || (this.#compare(other.#position) ?? -1) >= 0
-  }
-
-  isComparable(): boolean {
-    return this.#compare(this.#position) === 0
   }
 }

@@ -59,13 +59,14 @@ describe('finds by equal values', () => {
 describe('a date as a bound', () => {
   it("is refused if the column's default stores times in another format", async () => {
     const formats = [
+      "(strftime('%FT%TZ'))",
       'current_date',
-      "(strftime('%F %T'))",
       'current_timestamp',
       "(datetime('subsec'))",
       '(unixepoch())',
       "(strftime('%s'))",
       "(strftime('%Y-%m-%dT%H:%M:%fZ', datetime('now')))",
+      "'no date (yet)'",
     ]
     const columns = formats.map((sql, index) => `t${index} default ${sql}`)
     const { handle } = await openDatabase('sqlite', `create table hit (id integer primary key, ${columns}); insert into hit default values`)
@@ -76,7 +77,7 @@ describe('a date as a bound', () => {
         async ({ hits }) =>
           accept(await hits.count({ [`t${index}`]: { gte: hourAgo } })),
     )
-    expect(await site.batch(...steps)).toEqual([...Array(6).fill(expect.stringContaining('stores times in another format')), 1])
+    expect(await site.batch(...steps)).toEqual([...Array(6).fill(expect.stringContaining('stores times in another format')), 1, 1])
 
     const bounds = [...Array.from({ length: 9 }, (_, index) => `200${index}`), hourAgo]
     const counts = await site.batch(

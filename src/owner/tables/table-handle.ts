@@ -24,8 +24,8 @@ export function tablesOf(bindings: readonly Binding[], access: TableAccess): obj
 
 const isTimeValue = (value: unknown): boolean => isDate(value) || (typeof value === 'string' && /^\d{4}-\d\d-\d\d[ T]\d\d:/.test(value))
 
-/** Matches a uuid, a cuid, a nanoid or a ULID, but no date, counter or word. */
-const randomId = /^[\w-]{20,}$/
+/** Matches the versions 4 and 7. */
+const randomUuid = /^[\da-f]{8}-[\da-f]{4}-[47][\da-f]{3}-[\da-f]{4}-[\da-f]{12}$/i
 
 interface WriteOptions extends Pick<Write, 'hasRandomKey'> {
   readonly add?: readonly string[]
@@ -90,7 +90,7 @@ class TableHandle extends ReadHandle<BoundTable> {
     const omittedKey = keyColumns.length === 1 ? keyColumns.find((column) => values[column] === undefined) : undefined
     this.#fill('insert', 'default', mapping?.withDefault, values, names)
     this.#checkNewRow('insert', values, names)
-    this.#write('insert', values, names, { hasRandomKey: omittedKey !== undefined && randomId.test(String(values[omittedKey])) })
+    this.#write('insert', values, names, { hasRandomKey: omittedKey !== undefined && randomUuid.test(String(values[omittedKey])) })
   }
 
   upsert(row: unknown, given: unknown = {}, ...extra: unknown[]): void {

@@ -286,7 +286,11 @@ export class DatabaseMethods {
   #checkBound(table: string, column: string, value: SqlValue | undefined): SqlValue | undefined {
     const sql = isDate(value) ? (this.#keys.get(table).defaults.get(asciiLowerCase(column)) ?? '') : ''
     const isIso = (statement: StatementSyncInstance): boolean => allRows(this.#database, statement, []).length > 0
-    if (!readsClock.test(sql) || this.#withStatement(`select 1 where (${sql}\n) like '____-__-__T%'`, isIso)) return value
+    if (
+      !readsClock.test(sql.replace(/'[^']*'/g, '')) ||
+      this.#withStatement(`select 1 where (${sql}\n) like '____-__-__T__:__:__.___Z'`, isIso)
+    )
+      return value
     throw new HeadraceError(
       'statement-refused',
       `A Date cannot be compared with '${column}' of '${table}', whose default stores times in another format. Pass a value in that format, such as '2026-01-31 12:00:00' for current_timestamp.`,

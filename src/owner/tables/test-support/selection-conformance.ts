@@ -143,7 +143,7 @@ export function selectionsOn(engine: Engine): void {
       expect(random.waves()).toBe(3)
 
       let day = 0
-      const numbered = await startAuction(engine, 0, () => `day-${++day}`)
+      const numbered = await startAuction(engine, 0, () => `settlement-2027-01-${++day}`)
       expect(await numbered.batch(...Array(5).fill(outbid))).toEqual(range(5))
       expect(numbered.waves() > 3).toBe(engine !== 'sqlite')
     })
