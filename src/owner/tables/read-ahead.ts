@@ -27,6 +27,7 @@ export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCou
   const hasLimit = limit <= findRowsMax
   if (extra === undefined || (!hasLimit && requests.every(({ text }) => text === first.text))) return null
   const isHotGroup = hasMoved && selection.conditions.some(({ operator }) => operator === '=')
+  const equalsDate = selection.conditions.some(({ operator, values }) => operator === '=' && isDate(values[0]))
   const testOf = ({ tests }: Filter, place: number): Test => tests[place] as Test
   const coversAll = (test: Test, place: number): boolean => requests.every((each) => test.covers(testOf(each, place)))
 
@@ -39,8 +40,8 @@ export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCou
     const [order] = selection.order
     const startsList = hasLimit && order?.column === column && operator.startsWith(order.isDescending ? '<' : '>')
     const mayWiden = kind === 'count' || (isHotGroup && operator !== 'in' && !startsList)
-    // A time stays in the statement, because SQLite may refuse it.
-    if (operator === '<>' || (mayWiden && !isDate(values[0]))) return []
+    // SQLite may refuse a date, but only if the statement has it, and compares more than equal values.
+    if ((operator === '<>' || mayWiden) && !values.some(isDate) && !equalsDate) return []
     const widest = requests.reduce((best, each) => (testOf(each, place).covers(testOf(best, place)) ? each : best))
     return hasLimit && coversAll(testOf(widest, place), place) ? [widest.selection.conditions[place] as Condition] : null
   }

@@ -35,8 +35,8 @@ export class Filter {
     const { conditions, order, after, limit } = selection
     const tests: Test[] = conditions.map((condition) => new ConditionTest(table, condition))
     let shape: string = kind
-    // SQLite may refuse a date as a bound, so a read with a text must not answer it.
-    for (const { column, operator, values } of conditions) shape += `\0${column}\0${operator} ${isDate(values[0])}`
+    // SQLite may refuse a date, so a read with a text must not answer it.
+    for (const { column, operator, values } of conditions) shape += `\0${column}\0${operator} ${values.some(isDate)}`
     for (const { column, isDescending } of order)
       shape += `\0${column}\0${isDescending} ${after && (after[column] === null || typeof after[column])}`
     if (after !== null) tests.push(new AfterTest(table, order, after))

@@ -56,7 +56,7 @@ describe('finds by equal values', () => {
   })
 })
 
-describe('a date as a bound', () => {
+describe('a date in a condition', () => {
   it("is refused if the column's default stores times in another format", async () => {
     const formats = [
       "(strftime('%FT%TZ'))",
@@ -78,6 +78,28 @@ describe('a date as a bound', () => {
           accept(await hits.count({ [`t${index}`]: { gte: hourAgo } })),
     )
     expect(await site.batch(...steps)).toEqual([...Array(6).fill(expect.stringContaining('stores times in another format')), 1, 1])
+
+    const others: Step[] = [hourAgo, { not: hourAgo }, { in: ['2000', hourAgo] }].map(
+      (t2) =>
+        async ({ hits }) =>
+          accept(await hits.count({ t2 })),
+    )
+    expect(await site.batch(...others)).toEqual(Array(3).fill(expect.stringContaining('stores times in another format')))
+    for (const whereOf of [(n: number) => ({ t2: { not: new Date(n) } }), (n: number) => ({ t2: hourAgo, id: { not: n } })]) {
+      const many = Array.from(
+        { length: 9 },
+        (_, n): Step =>
+          async ({ hits }) =>
+            accept(await hits.count(whereOf(n))),
+      )
+      expect(await site.batch(...many)).toEqual(Array(9).fill(expect.stringContaining('stores times in another format')))
+    }
+    const storeDate: Step = async ({ hits }) => {
+      hits.update(1, { t3: hourAgo })
+      return accept()
+    }
+    const find: Step = async ({ hits }) => accept((await hits.find({ t3: hourAgo })).length)
+    expect([...(await site.batch(storeDate, find)), ...(await site.alone(find))]).toEqual([null, 1, 1])
 
     const bounds = [...Array.from({ length: 9 }, (_, index) => `200${index}`), hourAgo]
     const counts = await site.batch(

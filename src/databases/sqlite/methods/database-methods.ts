@@ -21,6 +21,7 @@ import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import type { InternalInsertOptions, SqlCall, InternalUpsertOptions, MethodCall, SelectionsCall } from '../../sql/method-call.ts'
+import type { Selection } from '../../selection-contract.ts'
 import { conditionOf, orderClauseOf, type SelectionDialect } from '../../sql/selection-clauses.ts'
 import type { SqliteOrmResult } from '../../orm-contract.ts'
 import { distinctNames } from '../../../std/text/distinct-names.ts'
@@ -248,6 +249,7 @@ export class DatabaseMethods {
     const head = `select ${options.isCount === true ? 'count(*) as n' : this.#selectList(options)}${position} from ${this.#names.table(table)} as t`
     let notNull: readonly Row[] | undefined
     const lists = selections.map((selection, index) => {
+      this.#checkDates(table, selection, options.isCount === true)
       const parameters: BindValue[] = position === '' ? [] : [index + 1]
       const bind = (column: string, value: SqlValue | undefined): string => {
         parameters.push(toParameter(value, column))
@@ -261,7 +263,7 @@ export class DatabaseMethods {
           notNull ??= this.#withStatement(notNullQuery, (statement) => allRows(this.#database, statement, [table, table]))
           return !notNull.some(({ name }) => name === column)
         },
-        bound: (column, valuesIn) => bind(column, this.#checkBound(table, column, valuesIn(selection)[0])),
+        bound: (column, valuesIn) => bind(column, valuesIn(selection)[0]),
         key: (column, valuesIn) => bind(column, valuesIn(selection)[0]),
         oneOf: (column, valuesIn) => {
           const { values } = this.#keysIn(table, column, valuesIn(selection))
@@ -282,15 +284,22 @@ export class DatabaseMethods {
     return packRows(lists.flat())
   }
 
-  /** A date is bound as ISO text. Within one day, that is sorted after every time of SQLite's own format, which has a space for the T. */
-  #checkBound(table: string, column: string, value: SqlValue | undefined): SqlValue | undefined {
-    const sql = isDate(value) ? (this.#keys.get(table).defaults.get(asciiLowerCase(column)) ?? '') : ''
+  /** A read by equal values alone is not checked. Like a read by key, it finds the dates that a program has stored itself. */
+  #checkDates(table: string, { conditions, order, after }: Selection, isCount: boolean): void {
+    if (!isCount && order.length === 0 && conditions.every(({ operator }) => operator === '=')) return
+    for (const { column, values } of conditions) if (values.some(isDate)) this.#requireIsoDefault(table, column)
+    for (const { column } of order) if (isDate(after?.[column])) this.#requireIsoDefault(table, column)
+  }
+
+  /** A date is bound as ISO text, which neither equals nor sorts like a time in SQLite's own format. */
+  #requireIsoDefault(table: string, column: string): void {
+    const sql = this.#keys.get(table).defaults.get(asciiLowerCase(column)) ?? ''
     const isIso = (statement: StatementSyncInstance): boolean => allRows(this.#database, statement, []).length > 0
     if (
       !readsClock.test(sql.replace(/'[^']*'/g, '')) ||
       this.#withStatement(`select 1 where (${sql}\n) like '____-__-__T__:__:__.___Z'`, isIso)
     )
-      return value
+      return
     throw new HeadraceError(
       'statement-refused',
       `A Date cannot be compared with '${column}' of '${table}', whose default stores times in another format. Pass a value in that format, such as '2026-01-31 12:00:00' for current_timestamp.`,
