@@ -145,12 +145,7 @@ export class CachedSelections {
     const known = this.#groups.get(filter)
     if (known !== undefined) return known
     const values: Record<string, Row[string]> = {}
-    for (const {
-      column,
-      operator,
-      values: [value = null],
-    } of filter.selection.conditions)
-      if (operator === '=') values[column] = value
+    for (const each of filter.selection.conditions) if (each.operator === '=') values[each.column] = each.values[0] ?? null
     const names = Object.keys(values)
     const id = idOf(this.#table, names, values)
     const columns = id === null ? [] : names

@@ -19,9 +19,11 @@ const bounds = new WeakMap<PredictedRow, Date>()
 
 /** `before` is null for a new row. */
 export function recordDefaultTimes(table: BoundTable, row: PredictedRow, before: PredictedRow | null, written: Row): void {
+  const { timeDefaults = [] } = table.schema
+  if (timeDefaults.length === 0) return
   const isKept = ({ column }: TimeDefault): boolean => row[column] !== unknown || !Object.hasOwn(written, column)
   const bound = before === null ? new Date(earliestMsOf(table)) : bounds.get(before)
-  if (bound !== undefined && table.schema.timeDefaults?.every(isKept) === true) bounds.set(row, bound)
+  if (bound !== undefined && timeDefaults.every(isKept)) bounds.set(row, bound)
 }
 
 /** Matches the parts of a default that stores the clock's time as it is. */

@@ -4,6 +4,7 @@
  */
 import type { Condition, Operator, OrderColumn, Selection } from '../../databases/selection-contract.ts'
 import { compareRanks } from '../../databases/sql/ranks.ts'
+import { columnsIn } from '../../databases/sql/selection-clauses.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { BoundTable } from './bound-table.ts'
@@ -50,8 +51,7 @@ export class Filter {
 
   /** The columns that decide whether a row matches, and where it is sorted. */
   get columns(): string[] {
-    const { conditions, order } = this.selection
-    return [...conditions, ...order].map(({ column }) => column)
+    return columnsIn(this.selection)
   }
 }
 
