@@ -168,7 +168,7 @@ module.exports = {
       from: {
         path: '^(?:src|test)/',
         pathNot:
-          '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger|watch/scores)[.]ts$',
+          '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger|watch/scores|watch/guarded)[.]ts$',
       },
       to: { path: '^dist/' },
     },

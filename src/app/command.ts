@@ -66,6 +66,8 @@ export interface Rejected<Code extends string> {
   readonly accepted: false
   readonly code: Code
   readonly detail: string | undefined
+  /** Exists only for type inference, which tells a rejection from similar data by it. The property is never set at run time. */
+  readonly rejectionTypes?: undefined
 }
 export type Decision = Accepted<unknown> | Rejected<string>
 
@@ -102,9 +104,16 @@ function isAcceptOptions(result: unknown): boolean {
   return hasOption && findUnknownName(result, acceptOptionNames) === undefined
 }
 
+/** The symbol is registered, so that two copies of the package in one process agree. */
+const rejectionMark = Symbol.for('headrace.rejection')
+
+/** Returns true only for a value that `reject` has returned, and not for data of the same shape. */
+export const isRejection = (value: unknown): value is Rejected<string> =>
+  typeof value === 'object' && value !== null && Object.hasOwn(value, rejectionMark)
+
 /**
- * Rejects the command because of a business rule. Nothing is stored except the outcome. `code` is meant for programs,
- * and `detail` is a message for people. Throws 'option-invalid'.
+ * Rejects a command or a query because of a business rule. Of a command, only the outcome is stored. `code` is meant for
+ * programs, and `detail` is a message for people. Throws 'option-invalid'.
  */
 export function reject<Code extends string>(code: Code, detail?: string): Rejected<Code>
 export function reject(code: string, detail?: string, ...extra: unknown[]): Rejected<string> {
@@ -115,7 +124,7 @@ export function reject(code: string, detail?: string, ...extra: unknown[]): Reje
       'option-invalid',
       `The detail of reject() must be a string, not ${describeType(detail)}. Use JSON.stringify() for data. A rejection takes no options.`,
     )
-  return { accepted: false, code, detail }
+  return Object.defineProperty({ accepted: false as const, code, detail }, rejectionMark, { value: true })
 }
 
 /** The identity of the client that sent a command or a query. */

@@ -1,5 +1,6 @@
 /** The type of a query's result, which reaches every caller as JSON. */
 import type { SqlValue } from '../databases/contract.ts'
+import type { Rejected } from './command.ts'
 
 type Json = string | number | boolean | null | undefined | readonly Json[] | { readonly [key: string]: Json }
 
@@ -16,8 +17,12 @@ type ParsedMember<Value> = Value extends Json
         ? undefined
         : { [Key in keyof Value]: Parsed<Value[Key]> }
 
+type WithoutRejections<Loaded> = Loaded extends Rejected<string> ? ('rejectionTypes' extends keyof Loaded ? never : Loaded) : Loaded
+
 /** What a caller receives if `load` returns `Loaded`: a `Date` becomes a string, and no result becomes null. */
-export type QueryResult<Loaded> = [SqlValue] extends [Loaded]
+export type QueryResult<Loaded> = ParsedResult<WithoutRejections<Loaded>>
+
+type ParsedResult<Loaded> = [SqlValue] extends [Loaded]
   ? Loaded
   : // biome-ignore lint/suspicious/noConfusingVoidType: a load without a return statement has this type
     Loaded extends undefined | void

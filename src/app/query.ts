@@ -1,6 +1,6 @@
 /** The API for defining queries. A query is one kind of read. It sees only committed data. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
-import { checkNames, checkInteger } from '../std/options/bounds.ts'
+import { checkBoolean, checkNames, checkInteger } from '../std/options/bounds.ts'
 import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
@@ -55,11 +55,13 @@ export interface QueryDefinition<
    * unnoticed. Default: 60,000.
    */
   readonly ttlMs?: number | undefined
+  /** If true, only the app itself can call or watch the query. To a client, the query looks like an unknown one. */
+  readonly internal?: boolean | undefined
   /** A one-line description of the query for /openapi.json. */
   readonly summary?: string | undefined
   /** The query's timeout, in milliseconds. Default: the app's `queryTimeoutMs`. */
   readonly timeoutMs?: number | undefined
-  /** Reads the query's result, which must be plain data that JSON can represent. */
+  /** Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     databases: { readonly [K in keyof H]: ReadDatabase },
@@ -76,7 +78,7 @@ export interface TableQueryDefinition<
   T extends Tables,
 > extends Omit<QueryDefinition<Schema, H, Result, CallerSchema>, 'load'> {
   readonly tables?: T | undefined
-  /** Reads the query's result, which must be plain data that JSON can represent. */
+  /** Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     sources: { readonly [K in keyof H]: ReadDatabase } & ([keyof T] extends [never] ? unknown : TableReaders<T>),
@@ -98,6 +100,12 @@ export interface Query<Name extends string = string, Input = never, Output = unk
   readonly handlers?: unknown
 }
 
+/** Marks the type of a query that clients cannot call. */
+export interface InternalQuery {
+  /** Exists only for type inference. The property is never set at run time. */
+  readonly internalTypes: unknown
+}
+
 /** A query with any input and result types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a query are forgotten
 export type AnyQuery = Query<string, any, any, any>
@@ -115,10 +123,12 @@ export function query<
   H extends Handles = Record<never, DatabaseHandle>,
   CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
   T extends Tables = Record<never, never>,
+  Internal extends boolean = false,
 >(
   name: Name,
-  definition: TableQueryDefinition<Schema, H, Result, CallerSchema, T>,
-): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, QueryResult<Result>>
+  definition: TableQueryDefinition<Schema, H, Result, CallerSchema, T> & { readonly internal?: Internal | undefined },
+): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, QueryResult<Result>> &
+  ([Internal] extends [true] ? InternalQuery : unknown)
 export function query(name: string, rawDefinition: object): AnyQuery {
   const definition = rawDefinition as QueryDefinition<StandardSchemaV1, Handles, unknown>
   checkName('query', name)
@@ -130,6 +140,7 @@ export function query(name: string, rawDefinition: object): AnyQuery {
     'databases',
     'key',
     'ttlMs',
+    'internal',
     'summary',
     'timeoutMs',
     'load',
@@ -147,6 +158,7 @@ export function query(name: string, rawDefinition: object): AnyQuery {
   checkCaller(`query '${name}'`, caller)
   checkPartitionBy(`query '${name}'`, definition.partitionBy)
   checkDatabases(`query '${name}'`, databases)
+  if (definition.internal !== undefined) checkBoolean(`internal of query '${name}'`, definition.internal)
   checkTables(`query '${name}'`, tables)
   const duplicateName = Object.keys(tables ?? {}).find((each) => Object.hasOwn(databases ?? {}, each))
   if (duplicateName !== undefined)

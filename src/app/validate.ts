@@ -45,7 +45,8 @@ function runSchemaWithTimeout<Output>(
   read: (result: StandardSchemaV1.Result<Output>) => Output,
 ): Output | Promise<Output> {
   const rethrow = (error: unknown): never => {
-    throw HeadraceError.is(error) && !ownerErrorCodes.has(error.code)
+    // The rejection of a query that the schema has called may be private.
+    throw HeadraceError.is(error) && !ownerErrorCodes.has(error.code) && error.code !== 'query-rejected'
       ? error
       : new HeadraceError('handler-failed', `The ${what} failed: ${errorMessage(error)}`, { cause: error })
   }

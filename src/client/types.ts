@@ -90,6 +90,8 @@ export type Client<Of extends App> =
           }>,
           'query'
         > & {
-          readonly query: Tree<{ [Call in Queries[number] as Call['name']]: QueryCall<Call> }>
+          readonly query: Tree<{
+            [Call in Queries[number] as Call extends { readonly internalTypes: unknown } ? never : Call['name']]: QueryCall<Call>
+          }>
         }
     : never

@@ -5,6 +5,7 @@
  * When the owner changes, commands without a response are resent to the next owner in their original order, so callers
  * only wait a little longer. An id is applied only once, so resending causes no duplicates.
  */
+import { findQuery, unknownQuery } from '../app/query-access.ts'
 import { isInternal } from '../app/command.ts'
 import { identityRule } from '../app/identify-caller.ts'
 import { noCounts } from '../home/contract.ts'
@@ -273,7 +274,7 @@ export class NodeLink implements Link, CommandHolder {
 
   async watch(message: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
     const { definition, queries } = this.#dependencies
-    const query = definition.queries.get(message.query)
+    const query = findQuery(definition.queries, message)
     const watchOnOwner = (): Promise<WatchReply> => this.#callOwner((owner) => owner.watch(message, signal), signal)
     if (query !== undefined) {
       const isRemote = this.#ownership.role !== 'owner'
@@ -282,7 +283,7 @@ export class NodeLink implements Link, CommandHolder {
       return watchOnOwner().catch((error: unknown) => rethrowOwnerError(error, query, isRemote))
     }
     const reply = await this.#remoteNames.forwardQuery(message.query, watchOnOwner)
-    if (reply === null) throw queries.unknownQueryError(message.query)
+    if (reply === null) throw unknownQuery(definition.queries, message.query)
     return reply
   }
 

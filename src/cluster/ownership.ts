@@ -8,6 +8,7 @@
  * Commands are sent to `link`, which is either the owner in this process or the connection to the node that owns home
  * (see `standby-link.ts`). `link` is null while the owner is changing.
  */
+import { publicQueryNamesOf } from '../app/query-access.ts'
 import { isInternal, publicNamesOf } from '../app/command.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
@@ -193,7 +194,7 @@ export class OwnershipController {
     const sends = this.#pending.size > 0 || (client !== null && (this.role === 'changing' || client.hasUnreadCalls))
     const commands = publicNamesOf(definition.commands)
     const internal = [...definition.commands.values()].filter(isInternal).map(({ name }) => name)
-    const names = { commands, queries: [...definition.queries.keys()], ...(internal.length > 0 && { internal }) }
+    const names = { commands, queries: publicQueryNamesOf(definition.queries), ...(internal.length > 0 && { internal }) }
     const problem = this.#readiness.localProblem
     const unavailable = this.owner?.unavailableDatabases ?? []
     const isRouted = [...definition.commands.values()].every(({ options }) => options.partitionBy !== undefined)

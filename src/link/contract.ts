@@ -153,6 +153,8 @@ export interface QueryMessage extends Sender {
   readonly cacheKey?: string | undefined
   /** The name of the cached query that has called this one, directly or not. See `owner/queries/cached-loads.ts`. */
   readonly cachedCaller?: string | undefined
+  /** True if the app's own code is calling, and not a client. See `app/query-access.ts`. */
+  readonly isFromApp?: true | undefined
 }
 
 export interface WatchMessage extends QueryMessage, WatchFields {}

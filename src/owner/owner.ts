@@ -8,6 +8,7 @@
  *   ready ──> stopping ──> stopped
  *     └─────> failed        (the storage failed, or another owner took over)
  */
+import { publicQueryNamesOf } from '../app/query-access.ts'
 import { publicNamesOf } from '../app/command.ts'
 import type { Definition } from '../app/definition.ts'
 import { identityRule } from '../app/identify-caller.ts'
@@ -560,7 +561,7 @@ export function describeOwnedApp(
   return {
     name: definition.name,
     commands: publicNamesOf(definition.commands),
-    queries: [...definition.queries.keys()],
+    queries: publicQueryNamesOf(definition.queries),
     identity: identityRule(definition),
     limits,
     dataDir,

@@ -6,6 +6,7 @@
  * Commands pass through the agent only if the app runs in the caller's process.
  */
 import { randomUUID } from 'node:crypto'
+import { publicQueryNamesOf } from '../app/query-access.ts'
 import { publicNamesOf } from '../app/command.ts'
 import { identityRule } from '../app/identify-caller.ts'
 import { routingRulesOf, shardsOf, sharesTables } from '../app/partitioning.ts'
@@ -131,7 +132,7 @@ export class Agent implements RunningApp {
       app: definition.name,
       name,
       commands,
-      queries: [...definition.queries.keys()],
+      queries: publicQueryNamesOf(definition.queries),
       stopTimeoutMs,
       membership,
       start: (launch) => {

@@ -6,6 +6,7 @@
  * agent of one node: the node that owns the partition to which the key hashes. Nodes connect only to owners, so that
  * owner passes the poll on to its agent.
  */
+import { findQuery } from '../app/query-access.ts'
 import type { Definition } from '../app/definition.ts'
 import { missingRoutingValueError, routingValueIn } from '../app/routing.ts'
 import type { QueryLoader, QueryMessage, WatchMessage } from '../link/contract.ts'
@@ -52,7 +53,7 @@ export class QueryRouting {
   }
 
   async ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
-    this.#refuseIfDefinedElsewhere(message.query)
+    this.#refuseIfNotServedHere(message)
     if (this.queries !== null) return this.queries.run(message, signal)
     return this.#router
       .call(this.#routingValueOf(message), (owner) => owner.ask(message, signal))
@@ -63,7 +64,7 @@ export class QueryRouting {
   }
 
   async watch(message: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
-    this.#refuseIfDefinedElsewhere(message.query)
+    this.#refuseIfNotServedHere(message)
     const watchOnOwner = (value: string | null, sent: WatchMessage): Promise<WatchReply> =>
       this.#router
         .call(value, (owner) => owner.watch(sent, signal))
@@ -78,8 +79,9 @@ export class QueryRouting {
     await this.queries?.close()
   }
 
-  #refuseIfDefinedElsewhere(query: string): void {
-    if (!this.#definition.queries.has(query) && this.#partitions.nodes.some((node) => node.queries.includes(query)))
+  #refuseIfNotServedHere(message: QueryMessage): void {
+    const { query } = message
+    if (findQuery(this.#definition.queries, message) === undefined && this.#partitions.nodes.some((node) => node.queries.includes(query)))
       throw new HeadraceError('not-ready', `The query '${query}' is defined only on other nodes. Retry the request.`)
   }
 

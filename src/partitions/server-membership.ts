@@ -4,6 +4,7 @@
  * database, however many partitions it stands by for, and no single shard is needed to find the other nodes.
  */
 import { createHmac } from 'node:crypto'
+import { publicQueryNamesOf } from '../app/query-access.ts'
 import { publicNamesOf } from '../app/command.ts'
 import { shardsOf } from '../app/partitioning.ts'
 import { detectClusterProblems, type NodeUrls, listNodes, urlsOf } from '../cluster/node-status.ts'
@@ -118,7 +119,7 @@ export class ServerMembership implements Membership {
   #nodeInfo(host: string): NodeInfo {
     const { definition, version } = this.#options
     const urls: NodeUrls = this.#address === null ? { url: null } : urlsOf(this.#address, host)
-    const names = { commands: publicNamesOf(definition.commands), queries: [...definition.queries.keys()] }
+    const names = { commands: publicNamesOf(definition.commands), queries: publicQueryNamesOf(definition.queries) }
     const partitions = this.#member.announcement()
     // The root has no owner, so this node accepts no connections and is not eligible.
     return { host, port: 0, ...urls, version, ...names, seen: 0, fit: false, sends: this.#member.hasUnreadCalls(), partitions }

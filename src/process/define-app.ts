@@ -273,7 +273,13 @@ export class HeadraceApp implements App {
   }
 
   #queryMessage(query: string, input: unknown, { tenant = 'default', caller }: Omit<SubmitOptions, 'id'>): QueryMessage {
-    return { query, tenant, caller: serializeCaller(caller), input: serializeInput(`query '${query}'`, input, this.definition.options) }
+    return {
+      query,
+      tenant,
+      caller: serializeCaller(caller),
+      input: serializeInput(`query '${query}'`, input, this.definition.options),
+      isFromApp: true,
+    }
   }
 
   #message(command: string, input: unknown, { id = randomUUID(), tenant = 'default', caller }: SubmitOptions): CommandMessage {

@@ -32,5 +32,8 @@ export interface Watcher {
   end(error: HeadraceError): void
 }
 
+/** A rejection takes the place of a result, so it concerns all who would have shared that result. */
+export const isQueryRejection = ({ code }: HeadraceError): boolean => code === 'query-rejected'
+
 /** Returns true if an error concerns one caller or input, so that the other watchers of the key can go on. */
-export const isCallerError = ({ status }: HeadraceError): boolean => status < 500 && status !== 429
+export const isCallerError = (error: HeadraceError): boolean => error.status < 500 && error.status !== 429 && !isQueryRejection(error)

@@ -112,10 +112,10 @@ export class Subscriptions {
   async #check(subscription: Subscription, { tenant, caller }: Sender): Promise<void> {
     try {
       const identifiedAt = performance.now()
-      const { query, input } = subscription.message
-      const { key, resultId } = await this.#shared.watch({ query, input, tenant, caller, joins: subscription.group === null })
+      const message = { ...subscription.message, tenant, caller }
+      const { key, resultId } = await this.#shared.watch({ ...message, joins: subscription.group === null })
       if (!this.#all.has(subscription)) return
-      subscription.message = { query, input, tenant, caller }
+      subscription.message = message
       subscription.group ??= this.#join(subscription, key, resultId)
       if (subscription.group.key !== key) throw new HeadraceError('watch-outdated')
       const quarterMs = this.identityAgeMsMax

@@ -16,7 +16,7 @@ import type { Lifetime } from '../std/async/lifetime.ts'
 import { withAbort } from '../std/async/timeout.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { digestOf } from '../std/hash.ts'
-import { isCallerError, type Result } from './contract.ts'
+import { isCallerError, isQueryRejection, type Result } from './contract.ts'
 import { quietMs, type TaskQueue } from './pacer.ts'
 
 /** After a load, a key pauses for as long as the load took, within these bounds. In milliseconds. */
@@ -104,9 +104,9 @@ export class WatchedKey {
     this.#loadIfNeeded()
   }
 
-  rejectPolls(error: HeadraceError): void {
-    for (const poll of this.#polls) poll.reject(error)
-    this.#polls.clear()
+  /** Spares the polls that have arrived after more than `versionMax` invalidations. */
+  rejectPolls(error: HeadraceError, versionMax = this.#version): void {
+    for (const poll of this.#polls) if (poll.version <= versionMax && this.#polls.delete(poll)) poll.reject(error)
   }
 
   release(): void {
@@ -143,12 +143,14 @@ export class WatchedKey {
     const [poll] = this.#polls
     if (poll === undefined) return
     const startedAt = performance.now()
+    const version = this.#version
     this.#isBusy = true
     try {
       await this.#replaceResult(poll.message, startedAt)
     } catch (thrown) {
       const error = headraceErrorOf(thrown, 'internal')
-      if (!isCallerError(error)) this.rejectPolls(error)
+      if (isQueryRejection(error)) this.rejectPolls(error, version)
+      else if (!isCallerError(error)) this.rejectPolls(error)
       else if (this.#polls.delete(poll)) poll.reject(error)
     }
     const now = performance.now()

@@ -13,7 +13,7 @@ import { backoffMs } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 import { type HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
-import { isCallerError, type Result } from './contract.ts'
+import { isCallerError, isQueryRejection, type Result } from './contract.ts'
 import { type Pacer, quietMs, requestCostMs, type TaskQueue } from './pacer.ts'
 
 /** The maximum number of watchers that one task writes to, and the maximum total length of what it writes. */
@@ -125,7 +125,7 @@ export class WatcherGroup {
       this.#queuePoll(!waits || this.#joining.size > 0 || performance.now() - startedAt > quietMs)
     } catch (thrown) {
       if (cancellation.signal.aborted) this.#queuePoll(true)
-      else this.#fail(headraceErrorOf(thrown, 'internal'), sender)
+      else this.#fail(headraceErrorOf(thrown, 'internal'), sender, joining)
     } finally {
       this.#poll = null
     }
@@ -144,9 +144,10 @@ export class WatcherGroup {
     this.#unvisited = this.#members.size
   }
 
-  #fail(error: HeadraceError, sender: Member): void {
-    if (isCallerError(error)) {
-      sender.end(error)
+  #fail(error: HeadraceError, sender: Member, joined: readonly Member[]): void {
+    if (isCallerError(error) || isQueryRejection(error)) {
+      // A watcher that has arrived after the poll may have changed the data, so the next poll decides for that watcher.
+      for (const member of isQueryRejection(error) ? [...joined, ...this.#members] : [sender]) member.end(error)
       return this.#queuePoll(true)
     }
     if (this.#failures === 0) this.#failingSince = performance.now()

@@ -16,11 +16,14 @@ import { partsOf } from '../process/processes.ts'
 import { afterTest, codeOf, startForTest, temporaryFolder } from '../support/apps.ts'
 import { bundledMain, plantedBuild } from '../support/planted-build.ts'
 import { newDatabase } from '../support/shared-servers.ts'
+import { guardedApp } from './guarded.ts'
+import { expectGuarded, expectHidden } from './guarded-checks.ts'
 import { watchFaults } from './planted.ts'
 import { type ScoresOptions, schema, scoresApp } from './scores.ts'
 import { faultsOf, openStream, type TestStream } from './streams.ts'
 
 const appFile = fileURLToPath(new URL('scores-node.ts', import.meta.url))
+const guardedFile = fileURLToPath(new URL('guarded-node.ts', import.meta.url))
 const names = ['a', 'b', 'c', 'd', 'e', 'f']
 
 const add = async ({ url }: Node, name: string) => expect((await post(url, 'score.add', randomUUID(), { name })).status).toBe(200)
@@ -37,14 +40,14 @@ async function createDatabase(): Promise<string> {
   return url
 }
 
-function nodesOf(options: ScoresOptions) {
+function nodesOf(options: ScoresOptions, app = appFile) {
   const file = join(temporaryFolder(), 'loads')
   const environment = { SCORES_OPTIONS: JSON.stringify(options), SCORES_LOADS: file }
   writeFileSync(file, '')
   return {
     loadCount: () => readFileSync(file, 'utf8').split('\n').length - 1,
     async start(args: readonly string[] = [], build: { readonly main?: string } = {}): Promise<Node> {
-      const node = await startNode(appFile, temporaryFolder(), args, { environment, ...build })
+      const node = await startNode(app, temporaryFolder(), args, { environment, ...build })
       afterTest(async () => expect((await node.stop()).stderr).not.toContain('HEADRACE_DEFECT'))
       return node
     },
@@ -119,6 +122,10 @@ test('a stream whose access check hangs is ended', async () => {
   expect(stream.events.at(-1)).toContain('could not be checked')
 })
 
+test.each([1, 2])('with %i partitions in files, queries reject, and an internal query is hidden', async (partitions) => {
+  await expectGuarded((await nodesOf({ partitions }, guardedFile).start()).url)
+})
+
 const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
@@ -164,6 +171,28 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${m
     await startForTest(app)
     expect(await codeOf(app.watch(score, { name: 'a' }, { caller: 'guest' }).next())).toBe('caller-refused')
     expect(await codeOf(app.watch(score, { name: 'long' }, { caller: 'admin' }).next())).toBe('not-ready')
+  })
+
+  test.each([
+    ['one home', 1, 1],
+    ['partitions that share tables', 2, 1],
+    ['shards', 2, 2],
+  ])('with %s on two nodes, queries reject, and an internal query is hidden', async (_, partitions, count) => {
+    const { start } = nodesOf({ partitions, urls: await Promise.all(Array.from({ length: count }, createDatabase)) }, guardedFile)
+    const [first, second] = [await start(), await start()]
+    await expectGuarded(second.url)
+    await expectHidden(first.url)
+  })
+
+  test.each([true, false])('a query is hidden on the node whose version makes it internal (on the owner: %s)', async (isOnOwner) => {
+    const urls = [await createDatabase()]
+    const [owner, standby] = [guardedApp({ urls, internal: isOnOwner }), guardedApp({ urls, internal: !isOnOwner })]
+    for (const { app } of [owner, standby]) await startForTest(app)
+    const server = await serve((isOnOwner ? owner : standby).app, { port: 0, logLevel: 'silent' })
+    afterTest(() => server.close())
+    await owner.set('a', 1)
+    await expectHidden(server.url)
+    expect((await standby.app.watch(standby.secret, { name: 'a' }).next()).value).toEqual({ points: 1 })
   })
 
   test('app.watch on a standby goes on after a handover', async () => {

@@ -6,6 +6,7 @@
  * library lacks this extension, or cannot express a schema in JSON Schema, the description allows any input.
  */
 import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec'
+import { publicQueriesOf } from '../query-access.ts'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { type AnyCommand, isInternal } from '../command.ts'
 import type { IdentifyOptions } from '../identify-caller.ts'
@@ -196,6 +197,7 @@ function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSch
           'body-too-deep',
           'body-forbidden-key',
           'headers-too-large',
+          'query-rejected',
           'overloaded',
           'query-failed',
           'not-ready',
@@ -288,7 +290,7 @@ export interface DescribedApp {
 /** Builds the complete OpenAPI document of an app. All paths are relative to `prefix`. */
 export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
   const commands = [...app.commands.values()].filter((command) => !isInternal(command))
-  const queries = [...app.queries.values()]
+  const queries = publicQueriesOf(app.queries)
   const routeSecurity = routeSecurityOf(app)
   const inputs = [
     ...commands.map((command) => ({ name: command.name, schema: command.options.input })),

@@ -55,7 +55,7 @@ export const schemas = {
       code: { type: 'string', description: 'A stable error code for use in programs.', examples: Object.keys(errorTable).slice(0, 3) },
       instance: { type: 'string', format: 'uri', description: "Identifies this occurrence in the node's log." },
       issues: { type: 'array', items: {}, description: 'For `input-invalid`: the invalid fields and the problem with each.' },
-      reason: { type: 'string', description: 'For `caller-refused`: the reason, as a code defined by the app.' },
+      reason: { type: 'string', description: 'For `caller-refused` and `query-rejected`: the reason, as a code defined by the app.' },
       rateLimit: {
         type: 'object',
         description: 'For `rate-limited`: the rate limit that was exceeded.',

@@ -33,7 +33,7 @@ export interface Problem {
   readonly instance?: string
   /** For 'input-invalid': the invalid fields of the input, and the error in each field. */
   readonly issues?: unknown
-  /** For 'caller-refused': the code with which the app refused the caller, if the app supplied a code. */
+  /** For 'caller-refused' and 'query-rejected': the code with which the app refused the request, if the app supplied a code. */
   readonly reason?: unknown
   /** For 'rate-limited': the app's rate limit that the request exceeded. */
   readonly rateLimit?: RateLimit
@@ -88,7 +88,7 @@ export function problemOf(error: HeadraceError): Problem {
   // The message of 'not-ready' may name databases and files, so only /readyz reveals it.
   const mayExposeMessage = status < 500 || (expectedServerErrorCodes.has(error.code) && error.code !== 'not-ready')
   const issues = error.code === 'input-invalid' ? error.details?.['issues'] : undefined
-  const reason = error.code === 'caller-refused' ? error.details?.['reason'] : undefined
+  const reason = error.code === 'caller-refused' || error.code === 'query-rejected' ? error.details?.['reason'] : undefined
   return {
     type: `urn:headrace:error:${error.code}`,
     title,

@@ -42,9 +42,8 @@ export async function callPerform(
     const queryName = asked?.name
     if (typeof queryName !== 'string')
       throw new HeadraceError('option-invalid', "query(query, input) needs a value that query('…', { … }) returned.")
-    return JSON.parse(
-      await host.ask({ query: queryName, tenant, caller: call.caller, input: serializeInput(`query '${queryName}'`, input, options) }),
-    )
+    const text = serializeInput(`query '${queryName}'`, input, options)
+    return JSON.parse(await host.ask({ query: queryName, tenant, caller: call.caller, input: text, isFromApp: true }))
   }
   const run = async (): Promise<unknown> => {
     const { value, caller } = await validateInputAndCaller(command, JSON.parse(call.input), call.caller, options.handlerTimeoutMs)

@@ -1,5 +1,5 @@
 /** Runs the `load` of queries in this process, on read-only connections. A query with `tables` reads one snapshot of each database. */
-import type { Identity } from '../../app/command.ts'
+import { type Identity, isRejection } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { unwrapOrmError } from '../../databases/failure-contract.ts'
@@ -8,6 +8,7 @@ import type { QueryLoader } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
+import { isQueryRejection } from '../../watch/contract.ts'
 import { createIndexAdvisor } from '../costs/index-advice.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
 import { ArgumentSource, type LoadArguments } from './load-arguments.ts'
@@ -29,8 +30,9 @@ export function createQueryLoader({ queries, databases }: Definition, readers: R
       const { databases: handles = {}, tables, key, load } = query.definition
       const source = new ArgumentSource(query, message, timeoutMs)
       let args = await source.create()
+      // The rejection of a nested query may be private, so it is a failure unless `load` catches it.
       const failed = (what: string, cause: unknown): HeadraceError =>
-        HeadraceError.is(cause)
+        HeadraceError.is(cause) && !isQueryRejection(cause)
           ? cause
           : new HeadraceError('query-failed', `Query '${name}' ${what}: ${errorMessage(cause)}`, {
               cause,
@@ -70,6 +72,10 @@ export function createQueryLoader({ queries, databases }: Definition, readers: R
           isOver = true
           run?.close()
           rank?.end()
+        }
+        if (isRejection(result)) {
+          const detail = String(result.detail ?? `Query '${name}' rejected the request with '${result.code}'.`)
+          throw new HeadraceError('query-rejected', detail, { details: { reason: String(result.code) } })
         }
         try {
           return stringifyWithoutLoss(result) ?? 'null'

@@ -3,6 +3,7 @@
  * `QueryLoader` reads uncached results, separately from the application of commands. Results stay JSON text all the way
  * from the loader to the caller.
  */
+import { findQuery, unknownQuery } from '../../app/query-access.ts'
 import type { Definition } from '../../app/definition.ts'
 import type { AnyQuery } from '../../app/query.ts'
 import { resultTtlMsDefault } from '../../app/query.ts'
@@ -14,9 +15,8 @@ import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { nearestWord } from '../../std/text/nearest-word.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
-import { isCallerError, type QuerySource } from '../../watch/contract.ts'
+import { isCallerError, isQueryRejection, type QuerySource } from '../../watch/contract.ts'
 import { abortable } from '../abortable-wait.ts'
 import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
@@ -64,7 +64,7 @@ export class Queries implements QuerySource {
 
   /** Throws 'query-unknown', 'caller-unknown', 'caller-refused', 'input-invalid', 'overloaded', 'query-timeout', 'query-failed', 'wait-aborted'. */
   async run(message: QueryMessage, signal: AbortSignal | undefined): Promise<string> {
-    const query = this.#requireQuery(message.query)
+    const query = this.#requireQuery(message)
     if (this.#running >= this.#limits.queriesMax) throw this.#overloadedError()
     return abortable(
       this.#runCounted(query, () => this.#resolve(query, message)),
@@ -74,7 +74,7 @@ export class Queries implements QuerySource {
 
   async keyOf(message: QueryMessage): Promise<string> {
     if (this.#validating >= this.#limits.queriesMax) throw this.#overloadedError()
-    return this.#keyOf(this.#requireQuery(message.query), message)
+    return this.#keyOf(this.#requireQuery(message), message)
   }
 
   async #keyOf(query: AnyQuery, message: QueryMessage): Promise<string> {
@@ -105,7 +105,7 @@ export class Queries implements QuerySource {
   }
 
   load(message: QueryMessage): Promise<string> {
-    const query = this.#requireQuery(message.query)
+    const query = this.#requireQuery(message)
     return this.#runCounted(query, () => this.#loader.load(message, this.#timeoutOf(query)))
   }
 
@@ -161,6 +161,9 @@ export class Queries implements QuerySource {
       const result = await run()
       ok = true
       return result
+    } catch (error) {
+      ok = HeadraceError.is(error) && isQueryRejection(error)
+      throw error
     } finally {
       this.#running -= 1
       const now = performance.now()
@@ -214,17 +217,9 @@ export class Queries implements QuerySource {
     return definition.timeoutMs ?? this.#limits.queryTimeoutMs
   }
 
-  #requireQuery(name: string): AnyQuery {
-    const query = this.#queries.get(name)
-    if (query === undefined) throw this.unknownQueryError(name)
+  #requireQuery(message: QueryMessage): AnyQuery {
+    const query = findQuery(this.#queries, message)
+    if (query === undefined) throw unknownQuery(this.#queries, message.query)
     return query
-  }
-
-  unknownQueryError(name: string): HeadraceError {
-    const suggestion = nearestWord(name, [...this.#queries.keys()])
-    return new HeadraceError(
-      'query-unknown',
-      `There is no query ${JSON.stringify(name.slice(0, 80))}${suggestion === null ? '' : `; did you mean '${suggestion}'?`}`,
-    )
   }
 }

@@ -67,6 +67,7 @@ export const errorTable = Object.freeze({
   ),
   'command-unknown': entry(404, false, 'There is no such command', 'See /openapi.json for the commands of this app.'),
   'query-unknown': entry(404, false, 'There is no such query', 'See /openapi.json for the queries of this app.'),
+  'query-rejected': entry(422, false, 'The query rejected the request', "See the app's code in `reason`."),
   'query-not-watchable': entry(
     400,
     false,
