@@ -22,7 +22,7 @@ import { limitTable } from './options.ts'
 import { type Perform, performLimitsOf, type PerformOptions } from './perform.ts'
 import { checkPartitionBy } from './routing.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
-import { checkTables, type Tables, type TableWriters } from './table.ts'
+import { checkTables, databasesIn, type Tables, type TableWriters } from './table.ts'
 
 export interface Accepted<Result> {
   readonly accepted: true
@@ -202,6 +202,11 @@ export interface CommandOptions<
    * executed one at a time across the whole app.
    */
   readonly databases?: H | undefined
+  /**
+   * The tables that the command may change with SQL, and that its triggers may change. Without this list, such a command
+   * invalidates every live query on its databases. `[]` promises that it changes rows only through `tables`.
+   */
+  readonly writes?: readonly Tables[string][] | undefined
   /**
    * Maps database constraint names to rejection codes, as in `{ item_file_key: 'file-taken' }`. A name may contain one
    * `*`, which matches any text.
@@ -434,6 +439,7 @@ export function command(
   checkCommandOptions(name, options)
   checkPartitionBy(`command '${name}'`, options.partitionBy)
   checkTables(`command '${name}'`, options.tables)
+  checkWrites(name, options)
   checkConstraints(name, options.constraints)
   for (const [handler, value] of Object.entries({ load, decide, save, run, perform })) {
     if (value !== undefined && typeof value !== 'function')
@@ -503,6 +509,18 @@ function checkPerform(
   performLimitsOf(name, performOptions)
 }
 
+function checkWrites(name: string, options: Partial<CommandOptions<StandardSchemaV1, Handles>>): void {
+  const { writes = [] } = options
+  if (!Array.isArray(writes) || writes.some((each) => each?.kind !== 'table'))
+    throw new HeadraceError('option-invalid', `writes of command '${name}' must be a list of tables, such as [table(shop, 'orders')].`)
+  const other = writes.find(({ database }) => !databasesIn(options).some((each) => each.name === database.name))
+  if (other !== undefined)
+    throw new HeadraceError(
+      'app-invalid',
+      `Command '${name}' lists the table '${other.name}' in writes, but does not use its database '${other.database.name}'.`,
+    )
+}
+
 function checkConstraints(name: string, constraints: unknown): void {
   if (constraints === undefined) return
   const isPlain = Object.prototype.toString.call(constraints) === '[object Object]'
@@ -541,6 +559,7 @@ const commandOptionNames = [
   'partitionBy',
   'tables',
   'databases',
+  'writes',
   'constraints',
   'internal',
   'performOptions',

@@ -38,8 +38,16 @@ export interface QueryDefinition<
   /** The databases on which `load` can run arbitrary read-only SQL. */
   readonly databases?: H | undefined
   /**
-   * Returns the cache key for the query's result. Without `key`, the result is not cached, and every call reads the
-   * databases. Only a query with a key can be watched.
+   * Caches the result, and lets clients watch it. Headrace invalidates the result when a command changes what `load` has
+   * read. The query needs `tables`, and cannot have `databases` or `key`.
+   *
+   * `true` keeps one result for each input, tenant and caller. 'public' keeps one result for each input, and `load` gets
+   * no identity. Default: false.
+   */
+  readonly live?: boolean | 'public' | undefined
+  /**
+   * Returns the cache key for the result of a query with SQL. Without `live` or `key`, the result is not cached, and cannot
+   * be watched.
    *
    * A key has 1 to 512 bytes. Several queries may use the same key, and each has its own result. If a command lists the
    * key in `invalidates`, all of these results are dropped before the command's outcome is sent.
@@ -76,13 +84,15 @@ export interface TableQueryDefinition<
   Result,
   CallerSchema extends StandardSchemaV1,
   T extends Tables,
+  Live extends boolean | 'public' = boolean,
 > extends Omit<QueryDefinition<Schema, H, Result, CallerSchema>, 'load'> {
   readonly tables?: T | undefined
+  readonly live?: Live | undefined
   /** Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`. */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     sources: { readonly [K in keyof H]: ReadDatabase } & ([keyof T] extends [never] ? unknown : TableReaders<T>),
-    from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>,
+    from: [Live] extends ['public'] ? Record<never, never> : Identity<StandardSchemaV1.InferOutput<CallerSchema>>,
   ) => Promise<Result> | Result
 }
 
@@ -110,6 +120,11 @@ export interface InternalQuery {
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a query are forgotten
 export type AnyQuery = Query<string, any, any, any>
 
+export const isLive = ({ definition: { live = false } }: Pick<AnyQuery, 'definition'>): boolean => live !== false
+
+/** Only a cached query can be watched. */
+export const isCached = (query: Pick<AnyQuery, 'definition'>): boolean => query.definition.key !== undefined || isLive(query)
+
 /** The TTL of a cached result if the query sets no `ttlMs`, in milliseconds. It equals the cache's default TTL. */
 export const resultTtlMsDefault = 60_000
 /** The maximum TTL of a cached result, in milliseconds: one year. */
@@ -124,9 +139,10 @@ export function query<
   CallerSchema extends StandardSchemaV1 = StandardSchemaV1,
   T extends Tables = Record<never, never>,
   Internal extends boolean = false,
+  Live extends boolean | 'public' = boolean,
 >(
   name: Name,
-  definition: TableQueryDefinition<Schema, H, Result, CallerSchema, T> & { readonly internal?: Internal | undefined },
+  definition: TableQueryDefinition<Schema, H, Result, CallerSchema, T, Live> & { readonly internal?: Internal | undefined },
 ): Query<Name, StandardSchemaV1.InferInput<Schema>, StandardSchemaV1.InferOutput<Schema>, QueryResult<Result>> &
   ([Internal] extends [true] ? InternalQuery : unknown)
 export function query(name: string, rawDefinition: object): AnyQuery {
@@ -138,6 +154,7 @@ export function query(name: string, rawDefinition: object): AnyQuery {
     'partitionBy',
     'tables',
     'databases',
+    'live',
     'key',
     'ttlMs',
     'internal',
@@ -148,11 +165,8 @@ export function query(name: string, rawDefinition: object): AnyQuery {
   if (typeof definition.input?.['~standard']?.validate !== 'function') {
     throw new HeadraceError('app-invalid', `Query '${name}' has no input schema. Set input to a Standard Schema, such as z.object({ … }).`)
   }
-  if (definition.ttlMs !== undefined && definition.key === undefined) {
-    throw new HeadraceError(
-      'app-invalid',
-      `Query '${name}' has a ttlMs but no key. Add key: (input) => '…', which returns the cache key of the result.`,
-    )
+  if (definition.ttlMs !== undefined && !isCached({ definition })) {
+    throw new HeadraceError('app-invalid', `Query '${name}' has a ttlMs but no key. Add live: true, or key: (input) => '…' if it uses SQL.`)
   }
   const { caller, tables, databases, timeoutMs, ttlMs, key } = definition
   checkCaller(`query '${name}'`, caller)
@@ -160,6 +174,7 @@ export function query(name: string, rawDefinition: object): AnyQuery {
   checkDatabases(`query '${name}'`, databases)
   if (definition.internal !== undefined) checkBoolean(`internal of query '${name}'`, definition.internal)
   checkTables(`query '${name}'`, tables)
+  checkLive(name, definition)
   const duplicateName = Object.keys(tables ?? {}).find((each) => Object.hasOwn(databases ?? {}, each))
   if (duplicateName !== undefined)
     throw new HeadraceError(
@@ -175,4 +190,16 @@ export function query(name: string, rawDefinition: object): AnyQuery {
     throw new HeadraceError('app-invalid', `Query '${name}' has no load function.`)
   }
   return Object.freeze({ kind: 'query', name, definition: Object.freeze(definition) })
+}
+
+function checkLive(name: string, { live = false, key, tables = {}, databases = {} }: AnyQuery['definition']): void {
+  if (live === false) return
+  if (live !== true && live !== 'public')
+    throw new HeadraceError('option-invalid', `live of query '${name}' must be true, false or 'public', not ${JSON.stringify(live)}.`)
+  const refuse = (problem: string): never => {
+    throw new HeadraceError('app-invalid', `Query '${name}' is live, ${problem}`)
+  }
+  if (Object.keys(databases).length > 0) refuse('but Headrace cannot see what its SQL reads. Use only tables, or replace live with key.')
+  if (Object.keys(tables).length === 0) refuse('so it needs the tables that it reads.')
+  if (key !== undefined) refuse('so it needs no key. Remove the key.')
 }

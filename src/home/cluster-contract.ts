@@ -133,6 +133,8 @@ export interface ObservedBatch {
   readonly server: ClusterState['server']
   readonly term: string
   readonly batch: number
+  /** True if the owner, and the owners of all unfinished batches, produce the tags that this node's live queries need. */
+  readonly isTagged?: boolean
 }
 
 /** The number of home's last batch, and the database server that had that batch. */
@@ -157,6 +159,9 @@ export interface LastBatchStore {
   read(): KnownBatch | null
   write(known: KnownBatch): void
 }
+
+/** Begins each invalidated key that carries tags (`owner/live/tags.ts`). By itself, it invalidates the results of all live queries. */
+export const tagKeyPrefix = '\u0001tags'
 
 /** The cached query results that have been invalidated in home since a cache last checked. */
 export interface Invalidations {

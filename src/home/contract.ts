@@ -611,6 +611,8 @@ export interface HomeOptions {
   /** The timeout for each statement on a database server, in milliseconds. */
   readonly statementTimeoutMs: number
   readonly outcomeRetentionMs: number
+  /** Equal on two nodes if their owners produce the same tags for live queries. Undefined if the app has no live query. */
+  readonly taggingKey?: string | undefined
   /**
    * The queue on a server from which the app reads its commands. `name` is null if the app uses no such queue.
    *

@@ -151,6 +151,8 @@ export interface QueryMessage extends Sender {
   readonly partition?: number | undefined
   /** The key under which the result will be cached or watched. See `owner/queries/load-arguments.ts`. */
   readonly cacheKey?: string | undefined
+  /** If true, the loader puts a line with the reads of a live query before the result. See `owner/live/read-recorder.ts`. */
+  readonly withReads?: true | undefined
   /** The name of the cached query that has called this one, directly or not. See `owner/queries/cached-loads.ts`. */
   readonly cachedCaller?: string | undefined
   /** True if the app's own code is calling, and not a client. See `app/query-access.ts`. */

@@ -122,3 +122,10 @@ export function entryOf(checked: Omit<AcceptedCommand, 'command'>, message: Comm
     traceparent: message.traceparent,
   }
 }
+
+export function databasesOf(commands: readonly Command[]): string[] {
+  const names = new Set<string>()
+  for (const definition of new Set(commands.map((command) => command.definition)))
+    for (const handle of databasesIn(definition?.options)) names.add(handle.name)
+  return [...names]
+}

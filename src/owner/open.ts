@@ -1,4 +1,5 @@
 /** Opens the owner of an app. It opens home first, and then recovers the state that the previous owner left. */
+import { taggingKeyOf } from './live/live-tables.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
 import type { HomeOptions, OpenHome } from '../home/contract.ts'
@@ -54,6 +55,7 @@ export function homeOptions({
     databases,
     home,
     partition: definition.partition,
+    taggingKey: taggingKeyOf(definition.queries),
     stopping,
     isRestart: previousOwner !== null,
     queue: { name: from, leave: leaveQueue },

@@ -19,6 +19,7 @@ import type { CommandMessage, Link, NodeAddress, QueryMessage, Settled, Taken } 
 import { forward } from '../link/forward.ts'
 import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/abortable-wait.ts'
+import { refuseInLiveLoad } from '../owner/live/nested-queries.ts'
 import { refuseWatchInCachedLoad, withCachedCaller } from '../owner/queries/cached-loads.ts'
 import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
@@ -169,7 +170,7 @@ export class HeadraceApp implements App {
           const location = { ...locationOf({ dataDir, databases }, partition), statementTimeoutMs: options.statementTimeoutMs }
           const opened = readers.get(partition) ?? (await openReaders(location))
           readers.set(partition, opened)
-          return createQueryLoader(definition, opened)
+          return createQueryLoader(definition, opened, true)
         },
       })
       return { owner, readers }
@@ -247,6 +248,7 @@ export class HeadraceApp implements App {
     options: Omit<SubmitOptions, 'id'> = {},
   ): Promise<Result> {
     checkCall('query()', 'query', query, options)
+    refuseInLiveLoad(this.name, query.name)
     const message = withCachedCaller(this.name, this.#queryMessage(query.name, input, options))
     return JSON.parse(await this.link.ask(message, options.signal)) as Result
   }
@@ -257,6 +259,7 @@ export class HeadraceApp implements App {
     options: Omit<SubmitOptions, 'id'> = {},
   ): AsyncIterableIterator<Result> {
     checkCall('watch()', 'query', query, options)
+    refuseInLiveLoad(this.name, query.name)
     refuseWatchInCachedLoad(this.name, query.name)
     this.#lifetime.throwIfClosed()
     return iterateResults({

@@ -3,16 +3,31 @@ import type { QueryMessage, Sender } from '../link/contract.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 
 export interface QuerySource {
-  /** Checks the caller and the input, and returns the query's key. Throws 'query-not-watchable' if the query has no key. */
+  /** Checks the caller and the input, and returns the query's key. Throws 'query-not-watchable' if the query is not cached. */
   keyOf(message: QueryMessage): Promise<string>
   /** Reads a result from the databases, and never from the cache. */
-  load(message: QueryMessage): Promise<string>
+  load(message: QueryMessage): Promise<LoadedBody>
   /** Resolves when the listeners have received the invalidations of all commits so far. Returns null if they already have. */
   waitUntilFresh(): Promise<void> | null
   /** Returns true while a result may change without an invalidation. */
   isBypassed(key: string): boolean
   /** Null stands for all keys. Returns a function that removes the listener. */
   onInvalidate(listener: (keys: Iterable<string> | null) => void): () => void
+}
+
+export interface LoadedBody {
+  /** JSON text on one line. */
+  readonly body: string
+  /** What a query with `live` has read. */
+  readonly reads?: {
+    /** The memory that `watch` needs. */
+    readonly bytes: number
+    /**
+     * Calls `onChange` at the next write that may affect the reads, and returns a function that cancels the call. Returns
+     * null if there has been such a write since the load began.
+     */
+    watch(onChange: () => void): (() => void) | null
+  }
 }
 
 /** All watchers of a query and key receive the same object. */

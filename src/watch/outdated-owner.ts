@@ -1,5 +1,5 @@
 /** During a deployment, the owner may run a version that cannot serve a live query yet. Its refusal must not be final for the caller. */
-import type { AnyQuery } from '../app/query.ts'
+import { type AnyQuery, isCached } from '../app/query.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
 /** An owner of a release without live queries replies with 'link-broken'. */
@@ -10,7 +10,7 @@ const outdatedCodes: ReadonlySet<string> = new Set(['query-unknown', 'query-not-
  * true if this node has validated the input.
  */
 export function rethrowOwnerError(error: unknown, query: AnyQuery | undefined, isValid: boolean): never {
-  if (query?.definition.key === undefined || !HeadraceError.is(error)) throw error
+  if (query === undefined || !isCached(query) || !HeadraceError.is(error)) throw error
   if (!outdatedCodes.has(error.code) && !(isValid && error.code === 'input-invalid')) throw error
   throw new HeadraceError('not-ready', `The owner runs another version of the query '${query.name}': ${error.message}`)
 }

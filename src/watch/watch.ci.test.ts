@@ -286,7 +286,7 @@ describe('app.watch', () => {
     const { app, score, keyless } = await started({ afterRead: () => Promise.reject(new Error('a bug')) })
     expect(await codeOf(app.watch(score, {} as never).next())).toBe('input-invalid')
     expect(await codeOf(app.watch(score, { name: 'a' }).next())).toBe('query-failed')
-    expect((await errorOf(app.watch(keyless, { name: 'a' }).next())).message).toContain('Add key:')
+    expect((await errorOf(app.watch(keyless, { name: 'a' }).next())).message).toContain('Add live: true. If the query uses SQL, add key:')
   })
 
   test('follows a key that changes with time', async () => {

@@ -16,7 +16,7 @@ import type { Lifetime } from '../std/async/lifetime.ts'
 import { withAbort } from '../std/async/timeout.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { digestOf } from '../std/hash.ts'
-import { isCallerError, isQueryRejection, type Result } from './contract.ts'
+import { isCallerError, isQueryRejection, type LoadedBody, type Result } from './contract.ts'
 import { quietMs, type TaskQueue } from './pacer.ts'
 
 /** After a load, a key pauses for as long as the load took, within these bounds. In milliseconds. */
@@ -29,7 +29,7 @@ export interface WatchedKeyDependencies {
   readonly lifetime: Lifetime
   readonly loads: TaskQueue
   readonly ttlMs: number
-  load(message: QueryMessage): Promise<string>
+  load(message: QueryMessage): Promise<LoadedBody>
   /** Accounts for a change of the result's size. Throws if the result may not grow that much. */
   resize(bytes: number): void
 }
@@ -37,7 +37,9 @@ export interface WatchedKeyDependencies {
 interface WaitingPoll extends Poll, Deferred<WatchReply> {
   readonly message: QueryMessage
   /** The number of invalidations before the poll arrived. */
-  readonly version: number
+  version: number
+  /** The number of loads that had begun before the poll arrived. */
+  readonly loads: number
 }
 
 interface LoadedResult extends Result {
@@ -54,6 +56,7 @@ export class WatchedKey {
   readonly #polls = new Set<WaitingPoll>()
   /** The number of invalidations so far. */
   #version = 0
+  #loads = 0
   #loaded: LoadedResult | null = null
   /** True during a load, and while the next load waits for the end of the pause. */
   #isBusy = false
@@ -66,6 +69,7 @@ export class WatchedKey {
   #wasQuiet = false
   #polledAt = performance.now()
   #cancelExpiry = (): void => {}
+  #unwatchReads: (() => void) | null = null
 
   constructor(dependencies: WatchedKeyDependencies) {
     this.#dependencies = dependencies
@@ -83,7 +87,17 @@ export class WatchedKey {
 
   async poll(message: QueryMessage, poll: Poll, signal: AbortSignal | undefined): Promise<WatchReply> {
     const { promise, resolve, reject } = deferred<WatchReply>()
-    const waiting = { key: poll.key, digest: poll.digest, waits: poll.waits, promise, resolve, reject, message, version: this.#version }
+    const waiting = {
+      key: poll.key,
+      digest: poll.digest,
+      waits: poll.waits,
+      promise,
+      resolve,
+      reject,
+      message,
+      version: this.#version,
+      loads: this.#loads,
+    }
     this.#polls.add(waiting)
     this.#advance()
     try {
@@ -104,12 +118,13 @@ export class WatchedKey {
     this.#loadIfNeeded()
   }
 
-  /** Spares the polls that have arrived after more than `versionMax` invalidations. */
-  rejectPolls(error: HeadraceError, versionMax = this.#version): void {
-    for (const poll of this.#polls) if (poll.version <= versionMax && this.#polls.delete(poll)) poll.reject(error)
+  /** Spares the polls that have arrived after more than `loadsMax` loads had begun. */
+  rejectPolls(error: HeadraceError, loadsMax = this.#loads): void {
+    for (const poll of this.#polls) if (poll.loads <= loadsMax && this.#polls.delete(poll)) poll.reject(error)
   }
 
   release(): void {
+    this.#unwatchReads?.()
     this.#cancelExpiry()
     this.#dependencies.resize(-(this.#loaded?.bytes ?? 0))
   }
@@ -143,13 +158,13 @@ export class WatchedKey {
     const [poll] = this.#polls
     if (poll === undefined) return
     const startedAt = performance.now()
-    const version = this.#version
+    this.#loads += 1
     this.#isBusy = true
     try {
       await this.#replaceResult(poll.message, startedAt)
     } catch (thrown) {
       const error = headraceErrorOf(thrown, 'internal')
-      if (isQueryRejection(error)) this.rejectPolls(error, version)
+      if (isQueryRejection(error)) this.rejectPolls(error, this.#loads - 1)
       else if (!isCallerError(error)) this.rejectPolls(error)
       else if (this.#polls.delete(poll)) poll.reject(error)
     }
@@ -171,10 +186,17 @@ export class WatchedKey {
       this.#version += 1
       this.#loadIfNeeded()
     })
-    const body = await this.#dependencies.load(message)
+    this.#unwatchReads?.()
+    const { body, reads } = await this.#dependencies.load(message)
     if (changedAt < startedAt) this.#lastChangeAt = performance.now()
-    const bytes = Buffer.byteLength(body)
+    const bytes = Buffer.byteLength(body) + (reads?.bytes ?? 0)
     this.#dependencies.resize(bytes - (this.#loaded?.bytes ?? 0))
     this.#loaded = { id: randomUUID(), digest: digestOf(body), body, version, changedAt, bytes }
+    if (reads === undefined || lifetime.isClosed) return
+    this.#unwatchReads = reads.watch(() => this.invalidate(performance.now()))
+    if (this.#unwatchReads !== null) return
+    // The write may have preceded any poll that has arrived during the load.
+    this.invalidate(performance.now())
+    for (const poll of this.#polls) if (poll.loads === this.#loads) poll.version = this.#version
   }
 }

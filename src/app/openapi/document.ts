@@ -11,7 +11,7 @@ import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { type AnyCommand, isInternal } from '../command.ts'
 import type { IdentifyOptions } from '../identify-caller.ts'
 import { queryParameters } from './query-parameters.ts'
-import { type AnyQuery, resultTtlMsDefault } from '../query.ts'
+import { type AnyQuery, isCached, resultTtlMsDefault } from '../query.ts'
 import { parameters, responseHeaders, responses, schemas } from './shared-components.ts'
 
 export type JsonSchema = Record<string, unknown>
@@ -186,10 +186,10 @@ function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSch
       tags: ['queries'],
       ...security,
       // Publish the cache TTL for tools that compare the observed caching with the expected caching, such as `headrace load`.
-      ...(query.definition.key === undefined ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? resultTtlMsDefault } }),
+      ...(!isCached(query) ? {} : { 'x-headrace-cache': { ttlMs: query.definition.ttlMs ?? resultTtlMsDefault } }),
       parameters: queryParameters(schema),
       responses: {
-        200: query.definition.key === undefined ? queryResponse : watchableResponse,
+        200: !isCached(query) ? queryResponse : watchableResponse,
         ...problemResponses(
           'input-invalid',
           'parameter-invalid',
@@ -202,7 +202,7 @@ function queryPath(query: AnyQuery, { security, codes }: RouteSecurity): JsonSch
           'query-failed',
           'not-ready',
           'query-timeout',
-          ...(query.definition.key === undefined ? (['query-not-watchable'] as const) : []),
+          ...(!isCached(query) ? (['query-not-watchable'] as const) : []),
           ...codes,
         ),
       },

@@ -3,6 +3,7 @@ import type { Row } from '../../databases/contract.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ClusterState, NodeInfo, NodeRow, Ownership, ObservedBatch, ServerBatch, Invalidations } from '../cluster-contract.ts'
+import { tagKeyPrefix } from '../cluster-contract.ts'
 import { sealedOwner } from '../partition-contract.ts'
 import { invalidationSlots } from './statements.ts'
 
@@ -17,9 +18,9 @@ export const selectOwner = (): PipelineStatement => query('select app, queue fro
 
 /**
  * The information that is stored about a node. `pooled` is true if the node connects through a connection pooler. A
- * session lock then cannot show whether the node is alive.
+ * session lock then cannot show whether the node is alive. `tagging` is the `taggingKey` of an owner, followed by its name.
  */
-export type StoredNodeInfo = NodeInfo & { readonly pooled: boolean }
+export type StoredNodeInfo = NodeInfo & { readonly pooled: boolean; readonly tagging?: string | undefined }
 
 /**
  * Registers a node, and returns a row on success. If another node has the same name, this succeeds only if that node
@@ -230,17 +231,20 @@ const termOf = ({ owner, epoch }: Row): string => `${String(owner).split(' ')[0]
  * Until home's table is analysed, the planner expects it to have many rows. Without the limit, the server would then
  * JIT-compile the statement on every execution, which takes 200 ms.
  */
-export const invalidatedSince = (since: number): PipelineStatement =>
+export const invalidatedSince = (since: number, taggingKey = ''): PipelineStatement =>
   query(
-    `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, stale.keys,
+    `select ${serverStart}, pg_is_in_recovery() as behind, home.owner, home.epoch, home.batch, home.tagged, stale.keys,
   (select keys from headrace.headrace_stale where place = -1 and coalesce(later.n, home.batch) = home.batch) as unfinished
-from (select owner, epoch, batch from headrace.headrace_home where one limit 1) as home
+from (select owner, epoch, batch,
+    $2 <> '' and exists (select from headrace.headrace_node where name = node and strpos(about, $2 || owner) > 0) as tagged
+  from headrace.headrace_home where one limit 1) as home
 left join generate_series(greatest($1::bigint + 1, home.batch - ${invalidationSlots - 1}), home.batch) as later (n) on true
 left join headrace.headrace_stale as stale on stale.place = later.n % ${invalidationSlots} and stale.batch = later.n`,
     since,
+    taggingKey,
   )
 
-export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | null): Invalidations {
+export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | null, taggingKey?: string): Invalidations {
   const home = rows[0] ?? { owner: '', epoch: 0, batch: 0 }
   // Refuse results from a standby server. It may lack the latest writes, and there is no way to know how current its next read will be.
   if (home['behind'] === true)
@@ -248,7 +252,9 @@ export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | nul
       'engine-unavailable',
       'The PostgreSQL server that hosts home is a standby, and may not have the last writes yet.',
     )
-  const seen = { server: String(home['server']), term: termOf(home), batch: Number(home['batch']) }
+  const unfinished = rows.flatMap((row) => JSON.parse(String(row['unfinished'] ?? '[]')) as (string[] | null)[])
+  const isTagged = home['tagged'] === true && unfinished.every((keys) => keys?.includes(taggingKey as string) !== false)
+  const seen = { server: String(home['server']), term: termOf(home), batch: Number(home['batch']), isTagged }
   // Other homes have replaced a sealed home, and their invalidations are not recorded here.
   if (home['owner'] === sealedOwner) return { seen, keys: null }
   const continues = since?.server === seen.server && [seen.term, String(home['owner']).split(' ')[1]].includes(since.term)
@@ -256,6 +262,9 @@ export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | nul
   // may be lost. Or so many batches have committed since the last check that their invalidations are no longer stored.
   if (!continues || seen.batch < since.batch || seen.batch - since.batch > invalidationSlots) return { seen, keys: null }
   const lists = rows.flatMap(({ keys }) => (keys === null ? [] : [JSON.parse(String(keys)) as string[] | null]))
-  for (const { unfinished } of rows) if (typeof unfinished === 'string') lists.push(...(JSON.parse(unfinished) as (string[] | null)[]))
+  lists.push(...unfinished)
+  // During a deployment, the owner may have other live tables than this node. Any of its batches may then change any live result.
+  const mayLackTags = taggingKey !== undefined && !(isTagged && since.isTagged === true)
+  if (mayLackTags && (seen.batch > since.batch || unfinished.length > 0)) lists.push([tagKeyPrefix])
   return { seen, keys: lists.includes(null) ? null : (lists as string[][]).flat() }
 }

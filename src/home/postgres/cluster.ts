@@ -268,8 +268,9 @@ class PostgresCluster implements SharedHome {
     const home = this.#home
     const last = home?.batch ?? 0
     const known = home === this.#completedFlush?.of && last === this.#completedFlush.upTo ? 0 : last
-    const [result] = await this.#participant.lookup([sql.invalidatedSince(since?.batch ?? 0)])
-    const invalidations = sql.invalidationsIn(result?.rows ?? [], since)
+    const { taggingKey } = this.#options
+    const [result] = await this.#participant.lookup([sql.invalidatedSince(since?.batch ?? 0, taggingKey)])
+    const invalidations = sql.invalidationsIn(result?.rows ?? [], since, taggingKey)
     if (invalidations.seen.batch >= known) return invalidations
     // Home has lost batches that this node committed as the owner. The cache may contain data from these batches. That is
     // possible even if the caller has seen the invalidations only up to an earlier batch (`since`). The affected keys are
@@ -280,10 +281,11 @@ class PostgresCluster implements SharedHome {
 
   async invalidatedInPartitions(since: ReadonlyMap<string, ObservedBatch | null>): Promise<Invalidations[]> {
     const homes = [...since]
+    const { taggingKey } = this.#options
     const results = await this.#participant.lookup(
-      homes.map(([schema, known]) => inHomeSchema(schema, sql.invalidatedSince(known?.batch ?? 0))),
+      homes.map(([schema, known]) => inHomeSchema(schema, sql.invalidatedSince(known?.batch ?? 0, taggingKey))),
     )
-    return homes.map(([, known], index) => sql.invalidationsIn(results[index]?.rows ?? [], known))
+    return homes.map(([, known], index) => sql.invalidationsIn(results[index]?.rows ?? [], known, taggingKey))
   }
 
   close(): Promise<void> {
@@ -316,7 +318,9 @@ class PostgresCluster implements SharedHome {
   }
 
   #toStoredInfo(info: NodeInfo): sql.StoredNodeInfo {
-    return { ...info, pooled: this.#connection.serverInfo.pooled }
+    const { taggingKey } = this.#options
+    const tagging = taggingKey === undefined || this.#owner === null ? undefined : taggingKey + this.#owner
+    return { ...info, pooled: this.#connection.serverInfo.pooled, tagging }
   }
 
   /** Throws 'engine-unavailable' if row-level security may be hiding rows of home's tables. */

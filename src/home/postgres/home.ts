@@ -166,7 +166,7 @@ export class PostgresHome implements DecidingHome {
     this.#sealed = new SealedOutcomes(source, sealed, retentionMs, options.partition)
     detach(this.#runInBackground(this.#sealed.load()))
     lifetime.every(pagesEveryMs, 'idle', () => this.#runInBackground(writePages({ ...source, outcomes, write })))
-    this.#unfinished = new UnfinishedBatches(unfinished)
+    this.#unfinished = new UnfinishedBatches(unfinished, options.taggingKey)
     lifetime.onClose(() => this.#unfinished.close())
     if (unfinished.length > 0) lifetime.after(unknownDatabaseMsMax, 'idle', () => this.#giveUpUnknownDatabases(options))
     if (unfinished.length > 0 || otherServersOf(options).length > 0) lifetime.every(finishedEveryMs, 'idle', () => this.#removeFinished())

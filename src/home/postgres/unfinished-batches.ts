@@ -19,12 +19,15 @@ import { boundedKeys, insertInvalidations, saveUnfinishedBatches, type Unfinishe
 export class UnfinishedBatches {
   /** The batches that home has recorded. */
   #recorded: readonly UnfinishedBatch[]
+  readonly #taggingKeys: readonly string[]
   /** The gids of the recorded batches that are visible in every database. */
   readonly #finished = new Set<string>()
   /** The batches of earlier owners, each with the databases in which it may not be visible yet. */
   readonly #inherited = new Map<UnfinishedBatch, { readonly behind: Set<string>; readonly ended: Deferred<boolean> }>()
 
-  constructor(recorded: readonly UnfinishedBatch[]) {
+  /** Each batch is recorded with `taggingKey`, because it may outlast its owner. */
+  constructor(recorded: readonly UnfinishedBatch[], taggingKey?: string) {
+    this.#taggingKeys = taggingKey === undefined ? [] : [taggingKey]
     this.#recorded = recorded
     for (const batch of recorded) this.#inherited.set(batch, { behind: new Set(batch.databases), ended: deferred() })
   }
@@ -66,7 +69,7 @@ export class UnfinishedBatches {
     const keys = removed.length === 0 ? (record?.stale ?? []) : unionOf([record?.stale ?? [], ...removed.map(({ stale }) => stale)])
     if (keys === null || keys.length > 0) changes.add(insertInvalidations(number, keys))
     const recorded = this.#recorded.filter((batch) => !removed.includes(batch))
-    if (record !== undefined && decision !== undefined) recorded.push(unfinishedBatchOf(record, decision))
+    if (record !== undefined && decision !== undefined) recorded.push(unfinishedBatchOf(record, decision, this.#taggingKeys))
     if (removed.length > 0 || decision !== undefined) changes.add(saveUnfinishedBatches(recorded))
     return () => {
       this.#recorded = recorded
@@ -75,13 +78,17 @@ export class UnfinishedBatches {
   }
 }
 
-function unfinishedBatchOf({ outcomes, stale }: BatchRecord, { gid, participants }: Decision): UnfinishedBatch {
+function unfinishedBatchOf(
+  { outcomes, stale }: BatchRecord,
+  { gid, participants }: Decision,
+  moreKeys: readonly string[],
+): UnfinishedBatch {
   return {
     gid,
     databases: participants,
     // A failed command has written nothing, so its outcome may be reported at once.
     ids: outcomes.filter(({ status }) => status !== 'failed').map(({ id }) => id),
-    stale: boundedKeys(stale),
+    stale: boundedKeys(stale && [...stale, ...moreKeys]),
   }
 }
 

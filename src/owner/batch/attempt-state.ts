@@ -21,6 +21,7 @@ import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
 import type { BatchFollowUps } from '../follow-ups/contract.ts'
 import type { SentMessages } from './sent-messages.ts'
+import type { LiveTables, WriteRecorder } from '../live/write-recorder.ts'
 import { addInvalidatedKeys } from './invalidated-keys.ts'
 import { InputSnapshot } from './input-snapshots.ts'
 import type { RetryDecision } from '../failures/retry-policy.ts'
@@ -66,6 +67,7 @@ export interface HandlerContext {
   readonly contention: LockContention
   readonly schemas: TableSchemas
   readonly costs: CostAccounting
+  readonly liveTables: LiveTables
 }
 
 /** The results that the handlers of a batch have produced. */
@@ -91,6 +93,8 @@ export interface BatchInputs {
 }
 
 export interface AttemptState extends HandlerContext {
+  /** Null if the batch's databases have no live table. */
+  readonly liveWrites: WriteRecorder | null
   readonly batch: Batch
   readonly results: HandlerResults
   readonly inputs: BatchInputs
@@ -257,13 +261,14 @@ export function recordFailure({ results, waitingKeys }: AttemptState, retryDecis
  * accepted or rejected. Throws 'result-invalid', 'cache-key-invalid', or an error of `SentMessages.add`.
  */
 export function recordDecision(
-  { results, limits }: AttemptState,
+  { results, limits, liveWrites }: AttemptState,
   command: Command,
   submitted: Submitted<unknown>,
   decision: Decision,
 ): void {
   results.outcomes.set(command, outcomeOf(command.entry, decision, limits.resultBytesMax))
   if (!decision.accepted) return
+  if (command.definition !== null) liveWrites?.recordCommand(command.definition)
   const { invalidates } = decision
   const invalidatesOf = command.definition?.options.invalidates
   if (invalidatesOf !== undefined)

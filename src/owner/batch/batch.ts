@@ -11,7 +11,6 @@
  * If `applyBatch` throws, nothing in the batch has taken effect (see `Batch.commit` for the exception). apply.ts uses
  * the error to decide what to do next.
  */
-import { databasesIn } from '../../app/table.ts'
 import { violationOf } from '../../databases/failure-contract.ts'
 import type { Batch, BatchRecord, Committed, Entry, Home, KnownId, StoredOutcome } from '../../home/contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
@@ -19,7 +18,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { type ValidatedInput, validateInputAndCaller } from '../admission/validate.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
 import type { Callers } from '../backlog/waiting-callers.ts'
-import type { Command } from '../command.ts'
+import { type Command, databasesOf } from '../command.ts'
 import { callHandlers } from './handlers.ts'
 import { isStorageError, isRowLocked, type RetryDecision, postpone } from '../failures/retry-policy.ts'
 import type { BatchEffects, PreparedChanges } from '../follow-ups/contract.ts'
@@ -191,13 +190,6 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     // whether the storage has failed.
     throw isStorageError(failure) || isRowLocked(failure) || violationOf(failure) !== null ? failure : error
   }
-}
-
-function databasesOf(commands: readonly Command[]): string[] {
-  const names = new Set<string>()
-  for (const definition of new Set(commands.map((command) => command.definition)))
-    for (const handle of databasesIn(definition?.options)) names.add(handle.name)
-  return [...names]
 }
 
 interface LookupResult {

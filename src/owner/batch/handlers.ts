@@ -57,7 +57,9 @@ export async function callHandlers(
   mayDefer: boolean,
   isRetry: boolean,
 ): Promise<HandlerResults> {
-  const { limits, commands, followUps, topics, heartbeats, violations, contention, schemas, costs } = context
+  const { limits, commands, followUps, topics, heartbeats, violations, contention, schemas, costs, liveTables } = context
+  const recording = liveTables.record(batch, segments)
+  const liveWrites = recording instanceof Promise ? await recording : recording
   const results: HandlerResults = {
     outcomes: new Map(),
     sent: new SentMessages(context),
@@ -76,6 +78,8 @@ export async function callHandlers(
     contention,
     schemas,
     costs,
+    liveTables,
+    liveWrites,
     mayDefer,
     isRetry,
     runsAlone: new Map(),
@@ -102,6 +106,7 @@ export async function callHandlers(
   } finally {
     costs.end()
   }
+  for (const key of liveWrites?.keys() ?? []) results.invalidated.add(key)
   return results
 }
 
@@ -117,6 +122,8 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
   }
   if (contention.watchesHandlers && !('run' in handlers)) await contention.beforeHandler(batch, segment.commands)
   if ('run' in handlers) return runInSavepoints(attempt, segment, handlers)
+  // What `load` writes is committed even if all commands are rejected.
+  attempt.liveWrites?.recordCommand(first.definition)
   try {
     if (violations.hasFailed(first)) await decideInParts(attempt, segment.commands, handlers, null)
     else await decideSegment(attempt, segment, handlers)

@@ -2,20 +2,17 @@
  * The input and the caller of one run of a query's `load`. The schemas run again for each run, and may look up data that
  * has changed. So a load is shared only if these very arguments have the expected key, before the load and after it.
  */
-import { inspect } from 'node:util'
-import type { AnyQuery } from '../../app/query.ts'
+import { type AnyQuery, isLive } from '../../app/query.ts'
 import { validateCaller, validateInput } from '../../app/validate.ts'
 import type { QueryMessage } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isCallerError } from '../../watch/contract.ts'
+import { contentOf, liveKeyOf } from '../live/live-key.ts'
 
 export interface LoadArguments {
   readonly value: unknown
   readonly caller: unknown
 }
-
-/** Unlike JSON, this text can be made of any value that a schema returns. */
-const contentOf = (args: LoadArguments): string => inspect(args, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true })
 
 /** If the message has a `cacheKey`, both methods throw 'watch-outdated' for arguments with another key. */
 export class ArgumentSource {
@@ -33,6 +30,7 @@ export class ArgumentSource {
     const args = await this.#runSchemas()
     if (this.#message.cacheKey === undefined) return args
     if (!this.#hasKey(args)) throw this.#keyChangedError()
+    if (isLive(this.#query)) return args
     // `key` may change its arguments, for example by sorting a list. They still have the key if a second call changes nothing.
     const before = contentOf(args)
     if (!this.#hasKey(args) || contentOf(args) !== before) throw this.#keyChangedError()
@@ -57,6 +55,7 @@ export class ArgumentSource {
   }
 
   #hasKey({ value, caller }: LoadArguments): boolean {
+    if (isLive(this.#query)) return liveKeyOf(this.#query, this.#message, caller) === this.#message.cacheKey
     try {
       return this.#query.definition.key?.(value, { tenant: this.#message.tenant, caller: caller as never }) === this.#message.cacheKey
     } catch {
@@ -65,9 +64,9 @@ export class ArgumentSource {
   }
 
   #keyChangedError(): HeadraceError {
-    return new HeadraceError(
-      'watch-outdated',
-      `The key of query '${this.#query.name}' has changed. Open the stream again. key() must not depend on the process. If it changes its arguments, let it change a copy.`,
-    )
+    const remedy = isLive(this.#query)
+      ? 'The caller schema must give equal results for the same caller.'
+      : 'key() must not depend on the process. If it changes its arguments, let it change a copy.'
+    return new HeadraceError('watch-outdated', `The key of query '${this.#query.name}' has changed. Open the stream again. ${remedy}`)
   }
 }

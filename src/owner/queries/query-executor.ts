@@ -1,6 +1,7 @@
 /** Runs the `load` of queries in this process, on read-only connections. A query with `tables` reads one snapshot of each database. */
 import { type Identity, isRejection } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
+import { isLive } from '../../app/query.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { unwrapOrmError } from '../../databases/failure-contract.ts'
 import type { QueryRun, Readers } from '../../home/contract.ts'
@@ -10,11 +11,15 @@ import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
 import { isQueryRejection } from '../../watch/contract.ts'
 import { createIndexAdvisor } from '../costs/index-advice.ts'
+import { runLiveLoad } from '../live/nested-queries.ts'
+import { createReadRecorders, type ReadRecorder } from '../live/read-recorder.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
 import { ArgumentSource, type LoadArguments } from './load-arguments.ts'
 import { isCalledByRankedRun, RunRank } from './run-ranks.ts'
 
-export function createQueryLoader({ queries, databases }: Definition, readers: Readers): QueryLoader {
+/** `isAppInProcess` is true if a `load` could call `app.query`. */
+export function createQueryLoader({ name: app, queries, databases }: Definition, readers: Readers, isAppInProcess = false): QueryLoader {
+  const createRecorder = createReadRecorders(databases, (name) => readers.database(name))
   return {
     indexFindings: createIndexAdvisor({
       kind: 'Query',
@@ -27,7 +32,7 @@ export function createQueryLoader({ queries, databases }: Definition, readers: R
       readers.observeTimeouts(silences)
       const query = queries.get(name)
       if (query === undefined) throw new HeadraceError('query-unknown', `There is no query '${name}'.`)
-      const { databases: handles = {}, tables, key, load } = query.definition
+      const { databases: handles = {}, tables, key, live, load } = query.definition
       const source = new ArgumentSource(query, message, timeoutMs)
       let args = await source.create()
       // The rejection of a nested query may be private, so it is a failure unless `load` catches it.
@@ -38,17 +43,21 @@ export function createQueryLoader({ queries, databases }: Definition, readers: R
               cause,
             })
       let isOver = false
+      let recorder: ReadRecorder | undefined
       let run: QueryRun | undefined
       let rank = isCalledByRankedRun() ? new RunRank(readers.rankPermits) : null
       const loadOnce = ({ value, caller }: LoadArguments, { database }: QueryRun): unknown => {
-        const identity = key === undefined || key.length > 1 ? { tenant, caller } : new SharedResultIdentity(name)
-        const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(query, tables, database)
+        const identity =
+          live === 'public' || (key !== undefined && key.length <= 1) ? new SharedResultIdentity(name, live) : { tenant, caller }
+        const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(query, tables, database, recorder?.record)
         for (const [each, handle] of Object.entries(handles)) databases[each] = database(handle.name)
-        const call = (): unknown => load(value, databases as never, identity as never)
+        const callLoad = (): unknown => load(value, databases as never, identity as never)
+        const call = isAppInProcess && isLive(query) ? () => runLiveLoad(app, name, callLoad) : callLoad
         return rank === null ? call() : rank.run(call)
       }
       // The outcome of a lost run is discarded. The next run has a rank, and arguments that no run has changed.
       const loadToEnd = async (): Promise<unknown> => {
+        if (message.withReads) recorder = await createRecorder(tables ?? {})
         if (isOver) return
         run = readers.openRun({ hasSnapshots: tables !== undefined, timeoutMs, rank })
         try {
@@ -78,7 +87,8 @@ export function createQueryLoader({ queries, databases }: Definition, readers: R
           throw new HeadraceError('query-rejected', detail, { details: { reason: String(result.code) } })
         }
         try {
-          return stringifyWithoutLoss(result) ?? 'null'
+          const text = stringifyWithoutLoss(result) ?? 'null'
+          return recorder === undefined ? text : `${recorder.text}\n${text}`
         } catch (error) {
           throw failed('returned a result that cannot be serialized as JSON (a BigInt needs String())', error)
         }
@@ -93,14 +103,16 @@ export function createQueryLoader({ queries, databases }: Definition, readers: R
 }
 
 /**
- * The identity that a query receives if its cache key ignores the caller. Reading the tenant or the caller throws,
+ * The identity that a query receives if it is public, or if its cache key ignores the caller. Reading the tenant or the caller throws,
  * because a result meant for one caller would be served to all callers.
  */
 class SharedResultIdentity implements Identity {
   readonly #query: string
+  readonly #isPublic: boolean
 
-  constructor(query: string) {
+  constructor(query: string, live: unknown) {
     this.#query = query
+    this.#isPublic = live === 'public'
   }
 
   get tenant(): never {
@@ -112,9 +124,12 @@ class SharedResultIdentity implements Identity {
   }
 
   #refusal(name: string): HeadraceError {
+    const remedy = this.#isPublic
+      ? "Replace live: 'public' with live: true."
+      : `Include the ${name} in the cache key, as in key: (input, { ${name} }) => …, or leave the key out.`
     return new HeadraceError(
       'app-invalid',
-      `Query '${this.#query}' reads the ${name}, and its cached results are shared by all callers. Include the ${name} in the cache key, as in key: (input, { ${name} }) => …, or leave the key out.`,
+      `Query '${this.#query}' reads the ${name}, and its cached results are shared by all callers. ${remedy}`,
     )
   }
 }

@@ -1,29 +1,34 @@
 /**
- * Serves queries, with limits on their concurrency and duration. A query that has a key is served through the cache. A
+ * Serves queries, with limits on their concurrency and duration. A query that is live or has a key is served through the cache. A
  * `QueryLoader` reads uncached results, separately from the application of commands. Results stay JSON text all the way
  * from the loader to the caller.
  */
 import { findQuery, unknownQuery } from '../../app/query-access.ts'
 import type { Definition } from '../../app/definition.ts'
 import type { AnyQuery } from '../../app/query.ts'
-import { resultTtlMsDefault } from '../../app/query.ts'
+import { isCached, isLive, resultTtlMsDefault } from '../../app/query.ts'
 import type { Limits } from '../../app/options.ts'
 import { validateCaller, validateInput } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import { checkKey } from '../../cache/options.ts'
+import { tagKeyPrefix } from '../../home/cluster-contract.ts'
 import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
-import { isCallerError, isQueryRejection, type QuerySource } from '../../watch/contract.ts'
+import { isCallerError, isQueryRejection, type LoadedBody, type QuerySource } from '../../watch/contract.ts'
 import { abortable } from '../abortable-wait.ts'
+import { liveKeyOf, liveKeyPrefix } from '../live/live-key.ts'
+import { type LiveResult, LiveResults } from '../live/live-results.ts'
 import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
 import { isCalledByRankedRun } from './run-ranks.ts'
 
-/** The errors that a query itself has thrown, which may come from a cache of the app's own. */
-const loadErrors = new WeakSet<HeadraceError>()
+/** The errors that a query itself has thrown, which may come from a cache of the app's own. Each has the `version` of its load. */
+const loadErrors = new WeakMap<HeadraceError, number>()
+
+const bodyOf = (result: string | LiveResult): string => (typeof result === 'string' ? result : result.body)
 
 export class Queries implements QuerySource {
   readonly recent = new RecentQueries(performance.now())
@@ -32,6 +37,7 @@ export class Queries implements QuerySource {
   readonly #limits: Limits
   readonly #loader: QueryLoader
   readonly #cache: ResultCache
+  readonly #live: LiveResults
   readonly #waitUntilFresh: () => Promise<void> | null
   /** The keys whose results are not cached at the moment. Null stands for all keys. */
   readonly #bypassed = new Set<{ readonly keys: ReadonlySet<string> | null }>()
@@ -55,6 +61,7 @@ export class Queries implements QuerySource {
     this.#limits = options
     this.#loader = loader
     this.#cache = new ResultCache(name, options.cacheBytesMax)
+    this.#live = new LiveResults(queries)
     this.#waitUntilFresh = waitUntilFresh
   }
 
@@ -79,10 +86,10 @@ export class Queries implements QuerySource {
 
   async #keyOf(query: AnyQuery, message: QueryMessage): Promise<string> {
     const { definition, name } = query
-    if (definition.key === undefined)
+    if (!isCached(query))
       throw new HeadraceError(
         'query-not-watchable',
-        `Query '${name}' has no key, so Headrace cannot know when its result changes. Add key: (input) => '…' to the query, and list that key in invalidates of the commands that change the result.`,
+        `Query '${name}' is not live and has no key, so Headrace cannot know when its result changes. Add live: true. If the query uses SQL, add key: (input) => '…', and list that key in invalidates of the commands that change the result.`,
       )
     const timeoutMs = this.#timeoutOf(query)
     // Validate the caller here, because the result under a key is served to every caller that passes validation.
@@ -92,6 +99,7 @@ export class Queries implements QuerySource {
     const caller = (validatedCaller instanceof Promise ? await this.#countValidation(validatedCaller) : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
     const input: unknown = checked instanceof Promise ? await this.#countValidation(checked) : checked
+    if (definition.key === undefined) return liveKeyOf(query, message, caller)
     const key = definition.key(input, { tenant: message.tenant, caller })
     if (typeof key !== 'string') {
       discardPromise(key)
@@ -104,9 +112,18 @@ export class Queries implements QuerySource {
     return key
   }
 
-  load(message: QueryMessage): Promise<string> {
+  load(message: QueryMessage): Promise<LoadedBody> {
     const query = this.#requireQuery(message)
-    return this.#runCounted(query, () => this.#loader.load(message, this.#timeoutOf(query)))
+    return this.#runCounted(query, async () => {
+      const result = await this.#loadShared(query, message)
+      return typeof result === 'string' ? { body: result } : this.#live.forWatchers(result)
+    })
+  }
+
+  #loadShared(query: AnyQuery, message: QueryMessage): Promise<string | LiveResult> {
+    const timeoutMs = this.#timeoutOf(query)
+    if (!isLive(query)) return this.#loader.load(message, timeoutMs)
+    return this.#live.load(() => this.#loader.load({ ...message, withReads: true }, timeoutMs))
   }
 
   waitUntilFresh(what = 'check for changed results', timeoutMs = this.#limits.queryTimeoutMs): Promise<void> | null {
@@ -115,7 +132,7 @@ export class Queries implements QuerySource {
   }
 
   isBypassed(key: string): boolean {
-    for (const { keys } of this.#bypassed) if (keys?.has(key) !== false) return true
+    for (const { keys } of this.#bypassed) if (keys?.has(key) !== false || key.startsWith(liveKeyPrefix)) return true
     return false
   }
 
@@ -124,17 +141,22 @@ export class Queries implements QuerySource {
     return () => this.#listeners.delete(listener)
   }
 
-  /** Drops the results of all queries that have one of these keys. */
-  async invalidate(keys: ReadonlySet<string>): Promise<void> {
+  /** Drops the results of all queries that have one of these keys, and the live results that the tags among them affect. */
+  async invalidate(keysAndTags: ReadonlySet<string>): Promise<void> {
     // The last batch may finish after the cache has been closed.
-    if (keys.size === 0 || this.#lifetime.isClosed) return
+    if (keysAndTags.size === 0 || this.#lifetime.isClosed) return
+    const keys = this.#live.invalidate(keysAndTags)
+    if (keys.size === 0) return
     for (const listener of this.#listeners) listener(keys)
     await this.#cache.invalidate(keys)
   }
 
-  /** Loads the results with these keys without the cache until `until` resolves, and then drops them. Null stands for all keys. */
+  /**
+   * Loads the results with these keys without the cache until `until` resolves, and then drops them. Null stands for all keys.
+   * All live results are included, because the keys may come from an owner with other live tables.
+   */
   async bypassCacheDuring<T>(keys: readonly string[] | null, until: Promise<T>): Promise<T> {
-    const bypass = { keys: keys === null ? null : new Set(keys) }
+    const bypass = { keys: keys === null ? null : new Set([...keys, tagKeyPrefix]) }
     this.#bypassed.add(bypass)
     const result = await until
     if (!this.#lifetime.isClosed) await (bypass.keys === null ? this.clear() : this.invalidate(bypass.keys))
@@ -153,7 +175,7 @@ export class Queries implements QuerySource {
   }
 
   /** Runs a query and counts it as running until it finishes, even if its caller has stopped waiting. */
-  async #runCounted(query: AnyQuery, run: () => Promise<string>): Promise<string> {
+  async #runCounted<T>(query: AnyQuery, run: () => Promise<T>): Promise<T> {
     const startedAt = performance.now()
     this.#running += 1
     let ok = false
@@ -172,32 +194,48 @@ export class Queries implements QuerySource {
     }
   }
 
-  async #resolve(query: AnyQuery, message: QueryMessage): Promise<string> {
+  async #resolve(query: AnyQuery, message: QueryMessage, firstArrivedAt?: number): Promise<string> {
     const { definition, name } = query
     const timeoutMs = this.#timeoutOf(query)
     // Only a load shows whether the result for a cached caller comes from another partition.
-    if (definition.key === undefined || message.cachedCaller !== undefined) return this.#loader.load(message, timeoutMs)
+    if (!isCached(query) || message.cachedCaller !== undefined) return this.#loader.load(message, timeoutMs)
     const key = await this.#keyOf(query, message)
     const freshness = this.waitUntilFresh(`query '${name}'`, timeoutMs)
     if (freshness !== null) await freshness
     if (this.isBypassed(key)) return this.#loader.load(message, timeoutMs)
+    const arrivedAt = firstArrivedAt ?? this.#live.version
+    const isStale = (result: string | LiveResult): boolean =>
+      typeof result !== 'string' && result.version < arrivedAt && this.#live.isStale(result)
+    if (isLive(query)) this.#cache.dropIf(name, key, isStale)
     // A shared load lacks the caller's rank, so it might wait for the caller's connection.
-    if (isCalledByRankedRun()) return this.#cache.peek(name, key) ?? this.#loader.load(message, timeoutMs)
+    if (isCalledByRankedRun()) {
+      const cached = this.#cache.peek<string | LiveResult>(name, key)
+      return cached === undefined ? this.#loader.load(message, timeoutMs) : bodyOf(cached)
+    }
     const options = { hardTimeoutMs: timeoutMs, loadTimeoutMs: timeoutMs, ttlMs: definition.ttlMs ?? resultTtlMsDefault }
     let isOwnLoad = false
-    const load = (): Promise<string> => {
+    const load = (): Promise<string | LiveResult> => {
       isOwnLoad = true
-      return this.#loader.load({ ...message, cacheKey: key }, timeoutMs).catch((error: unknown) => {
-        if (HeadraceError.is(error)) loadErrors.add(error)
+      const { version } = this.#live
+      return this.#loadShared(query, { ...message, cacheKey: key }).catch((error: unknown) => {
+        if (HeadraceError.is(error)) loadErrors.set(error, version)
         throw error
       })
     }
     try {
-      return await this.#cache.get(name, key, load, options)
+      // A live load may have begun before a write that this caller must see. The next load begins after the caller's arrival.
+      for (;;) {
+        const result = await this.#cache.get(name, key, load, options)
+        if (!isStale(result)) return bodyOf(result)
+        this.#cache.dropIf(name, key, isStale)
+      }
     } catch (error) {
       if (!HeadraceError.is(error)) throw error
       // The key has changed, or the shared load has refused another caller.
       if (error.code === 'watch-outdated' || (!isOwnLoad && isCallerError(error))) return this.#loader.load(message, timeoutMs)
+      // The reads of a failed load are unknown, so any later write may have removed the cause.
+      if (isLive(query) && error.code !== 'query-timeout' && (loadErrors.get(error) ?? arrivedAt) < arrivedAt)
+        return this.#resolve(query, message, arrivedAt)
       if (error.code !== 'cache-load-timeout' || loadErrors.has(error)) throw error
       throw new HeadraceError('query-timeout', `The query '${name}' did not finish within ${timeoutMs} ms.`)
     }

@@ -5,6 +5,7 @@
 import { type Cache, createCache } from '../../cache/cache.ts'
 import type { Namespace } from '../../cache/namespace.ts'
 import type { GetOptions } from '../../cache/options.ts'
+import { detach } from '../../std/async/detach.ts'
 
 export class ResultCache {
   readonly #cache: Cache
@@ -23,7 +24,7 @@ export class ResultCache {
     return this.#cache.stats()
   }
 
-  get(query: string, key: string, load: () => Promise<string>, options: GetOptions): Promise<string> {
+  get<Result>(query: string, key: string, load: () => Promise<Result>, options: GetOptions): Promise<Result> {
     let results = this.#byQuery.get(query)
     if (results === undefined) {
       results = this.#cache.namespace(query)
@@ -32,8 +33,16 @@ export class ResultCache {
     return results.get(key, load, options)
   }
 
-  peek(query: string, key: string): string | undefined {
+  peek<Result>(query: string, key: string): Result | undefined {
     return this.#byQuery.get(query)?.getSync(key)
+  }
+
+  /** Takes effect before it returns. */
+  dropIf<Result>(query: string, key: string, isStale: (result: Result) => boolean): void {
+    const results = this.#byQuery.get(query)
+    const entry = results?.local.index.get(key)
+    if (entry !== undefined && isStale(entry.value as Result))
+      detach(results?.change([{ kind: 'key', name: key, version: ++this.#version }]))
   }
 
   /** Takes effect before it returns. A load that started earlier is not cached, and later calls do not share its result. */

@@ -101,7 +101,10 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
     async run(context) {
       for (const times of layout.insertTimes) times.beginCommand(attempt.violations.mayHaveRefused(context, 'time'))
       const reruns = rerunsOf(attempt, context.position)
-      return runDirectly(batch, layout.bindingsOf(definitionOf(first)), hasSql, reruns, (tables) => handler({ ...context, tables }))
+      const bindings = layout.bindingsOf(definitionOf(first))
+      attempt.liveWrites?.recordReads(definitionOf(first), bindings)
+      const onWrite = attempt.liveWrites?.listenerFor(definitionOf(first))
+      return runDirectly(batch, bindings, { hasSql, reruns, onWrite }, (tables) => handler({ ...context, tables }))
     },
     finish(check, { entry: { acceptedAt } }) {
       heartbeats.alive(timeoutMs)
@@ -228,6 +231,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
     skips: (command) => skipIfHeldBack(attempt, command),
     mustRunAlone: ({ entry }, fallback) => void attempt.runsAlone.set(entry.command, fallback),
     settle: (command, run) => settle(attempt, command, run),
+    writeListenerOf: (command) => attempt.liveWrites?.listenerFor(definitionOf(command)),
     heartbeat: () => heartbeats.alive(timeoutMs),
     call(run, signal) {
       const { command } = run

@@ -176,7 +176,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
   return bound
 }
 
-const sharesRows = (a: TableSchema, b: TableSchema): boolean =>
+export const sharesRows = (a: TableSchema, b: TableSchema): boolean =>
   a.descendants?.includes(b.identity) === true || b.descendants?.includes(a.identity) === true
 
 function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: readonly string[], isWritable: boolean): BoundTable {

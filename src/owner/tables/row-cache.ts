@@ -17,7 +17,7 @@ import { awaitPreparedIds } from './locks-across-databases.ts'
 import { hasUnknown, type Lookup, type LookupResult, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
-import { afterSideEffects, needsLock, rowAfter, select, shapeOf, type Write } from './row-writes.ts'
+import { afterSideEffects, needsLock, rowAfter, select, shapeOf, type Write, type WriteListener } from './row-writes.ts'
 import type { Filter } from './selection-filter.ts'
 import { readSelections } from './selection-reads.ts'
 import { type Change, changeOf } from './selection-results.ts'
@@ -149,8 +149,9 @@ export class RowCache {
   /**
    * Applies the writes of an accepted command to the row cache, and adds them to the writes that will be sent to the
    * database. `index` is the place of the command in its segment. If `keepsOrder` is true, a write that `mustFollowLocks` overtakes no earlier one.
+   * `onWrite` gets each write with its row, as far as that is known.
    */
-  commit(writes: readonly Write[], index: number, keepsOrder: boolean): void {
+  commit(writes: readonly Write[], index: number, keepsOrder: boolean, onWrite?: WriteListener): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
     const lastWithEffects = writes.findLastIndex(({ shape }) => shape.keepsPlace)
     let earlierFallback: Fallback | null = null
@@ -158,7 +159,7 @@ export class RowCache {
       const write = afterSideEffects(writes[nth] as Write, earlierFallback)
       earlierFallback ??= write.shape.sideEffectFallback
       if ((keepsOrder && this.mustFollowLocks(write)) || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
-      this.#commitWrite(write, index)
+      this.#commitWrite(write, index, onWrite)
     }
   }
 
@@ -175,7 +176,7 @@ export class RowCache {
     )
   }
 
-  #commitWrite(write: Write, index: number): void {
+  #commitWrite(write: Write, index: number, onWrite: WriteListener | undefined): void {
     this.writeCount += 1
     const { shape, values, id } = write
     const { table, method } = shape
@@ -196,11 +197,15 @@ export class RowCache {
       for (const each of this.#tables.values()) each.clear()
       this.lastEvictionReason = shape.sideEffectFallback
     } else if (id === null && table.key.length > 0) cache.clear()
-    if (shape.sideEffectFallback !== null || id === null) return this.#log.push(write)
+    if (shape.sideEffectFallback !== null || id === null) {
+      onWrite?.(write)
+      return this.#log.push(write)
+    }
 
     // The handler has not seen that the row is missing, so its write must reach a row that another transaction has inserted since.
     if (!isLocked && !shape.createsRows && cache.rows.get(id) === null) cache.rows.delete(id)
     const before = cache.rows.get(id)
+    onWrite?.(write, before)
     const change = cache.selections.isUsed ? changeOf(write, before) : null
     if (change !== null) this.#blameLoss(change, cache.selections.apply(change, cache.unchangedSince(id)))
     // A written row that no handler has read is added to the row cache only if a later `find` call may need it.

@@ -55,6 +55,9 @@ export interface Write {
   readonly hasRandomKey?: boolean
 }
 
+/** `before` is the locked row, null if the row is certain to be missing, and otherwise undefined. */
+export type WriteListener = (write: Write, before?: PredictedRow | null) => void
+
 /**
  * Caches each table's write shapes (combinations of a write method and columns) with the arguments that created them. A
  * table has few shapes, so comparing the arguments is faster than building a lookup key.

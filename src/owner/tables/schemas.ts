@@ -4,6 +4,7 @@
  * again after every failure of a segment.
  */
 import type { Definition } from '../../app/definition.ts'
+import { liveTablesOf } from '../live/live-tables.ts'
 import type { Tables } from '../../app/table.ts'
 import type { DatabaseHandle, ReadDatabase } from '../../databases/contract.ts'
 import type { CatalogHandle, TableCatalog, TableSchema } from '../../databases/table-contract.ts'
@@ -76,11 +77,20 @@ const invalidTable = ({ database, name }: DeclaredTable, problem: string): Headr
     details: { database: database.name, table: name },
   })
 
+const missingTable = 'does not exist. Correct the name in table(), or create the table. On a server, headrace migrate runs your schema.'
+
+/** Throws 'table-invalid' unless only writes to the table itself can change its rows. */
+export function checkLiveSchema(declared: DeclaredTable, schema: TableSchema | null): TableSchema {
+  if (schema === null) throw invalidTable(declared, missingTable)
+  if (schema.isView !== true && schema.readsOtherRows !== true) return schema
+  const kind = schema.isView === true ? 'is a view, a foreign table or a virtual table' : 'has a policy that reads other rows'
+  throw invalidTable(declared, `${kind}, so a live query cannot know when it changes. Give the query a key in place of live.`)
+}
+
 function validateDeclaration(declared: DeclaredTable, schema: TableSchema | null): TableSchema {
   const { keyColumns, options, mapping } = declared
   const invalid = (problem: string): HeadraceError => invalidTable(declared, problem)
-  if (schema === null)
-    throw invalid('does not exist. Correct the name in table(), or create the table. On a server, headrace migrate runs your schema.')
+  if (schema === null) throw invalid(missingTable)
   const nameOf = (column: string): string => mapping?.ofColumn(column)?.property ?? column
   const unlisted = [...schema.columns.keys()].find((column) => mapping?.needsListing(column))
   if (unlisted !== undefined)
@@ -115,11 +125,12 @@ export function noSuchColumn({ columns }: TableSchema, column: string, property 
 }
 
 export function declaredTables({ commands, queries }: Pick<Definition, 'commands' | 'queries'>): DeclaredTable[] {
+  const listed = [...commands.values()].flatMap(({ options }) => options.writes ?? [])
   const sets: (Tables | undefined)[] = [
     ...[...commands.values()].map(({ options }) => options.tables),
     ...[...queries.values()].map(({ definition }) => definition.tables),
   ]
-  return [...new Set(sets.flatMap((tables) => Object.values(tables ?? {})))]
+  return [...new Set([...sets.flatMap((tables) => Object.values(tables ?? {})), ...listed])]
 }
 
 /**
@@ -128,7 +139,12 @@ export function declaredTables({ commands, queries }: Pick<Definition, 'commands
  */
 export async function checkDeclaredTables(definition: Definition, databaseOf: (name: string) => ReadDatabase): Promise<void> {
   const schemas = new TableSchemas(definition.databases)
-  const results = await Promise.allSettled(declaredTables(definition).map((table) => schemas.of(table, databaseOf(table.database.name))))
+  const live = liveTablesOf(definition.queries)
+  const check = async (table: DeclaredTable): Promise<void> => {
+    const schema = await schemas.of(table, databaseOf(table.database.name))
+    if (live.includes(table)) checkLiveSchema(table, schema)
+  }
+  const results = await Promise.allSettled(declaredTables(definition).map(check))
   const problems = results.flatMap((result) => {
     const error: unknown = result.status === 'rejected' ? result.reason : null
     return HeadraceError.is(error) && error.code === 'table-invalid' ? [error.message] : []

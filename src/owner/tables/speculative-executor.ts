@@ -17,6 +17,7 @@ import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
 import { DeferredCheckPoints } from './deferred-check-points.ts'
 import { RowCache } from './row-cache.ts'
+import type { WriteListener } from './row-writes.ts'
 import { SpeculativeRun } from './speculative-handler-run.ts'
 
 /**
@@ -60,6 +61,7 @@ export interface SegmentHost {
    * fallback (`run.fallback`). Returns true if the handler has accepted the command.
    */
   settle(command: Command, run: SpeculativeRun): boolean
+  writeListenerOf(command: Command): WriteListener | undefined
   /** Sends statements in one round trip, and waits for them until the timeout. */
   roundTrip(start: () => Promise<void>): Promise<void>
   /** Checks the deferred constraints after the statements that have been started so far. */
@@ -117,7 +119,7 @@ export class TableSegment {
         }
         if (isValid && run.fallback === null && host.settle(command, run)) {
           if (this.#checkPoints.add(run.writes)) this.cache.addBarrier(host.checkDeferred)
-          this.cache.commit(run.writes, index, run.hasUnsentLock)
+          this.cache.commit(run.writes, index, run.hasUnsentLock, host.writeListenerOf(command))
         }
         if (isValid && run.fallback?.reason !== 'unknown-value') break
         if (reruns === rerunsMax) {

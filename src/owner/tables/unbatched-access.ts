@@ -4,7 +4,8 @@
  */
 import type { Tables } from '../../app/table.ts'
 import type { ReadDatabase, Row } from '../../databases/contract.ts'
-import type { Selection } from '../../databases/selection-contract.ts'
+import type { Condition, Selection } from '../../databases/selection-contract.ts'
+import type { NonNull } from '../../databases/table-contract.ts'
 import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { countEach, selectEach } from '../../databases/sql/selections.ts'
@@ -21,7 +22,7 @@ import { ambiguousNameError, type CheckContext, type Reruns, refuseSeveralPaths 
 import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
 import { ReservedIds } from './reserved-ids.ts'
-import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write } from './row-writes.ts'
+import { lockRows, needsLock, type ReadTable, select, sendWrites, type Write, type WriteListener } from './row-writes.ts'
 
 async function getRow(table: ReadTable, key: Row, followsLock = false): Promise<Row | null> {
   const { name, isView = false } = table.schema
@@ -51,13 +52,38 @@ const queryReader: TableReader<ReadTable> = {
   count: (table, selection) => allowUnawaited(countRows(table, selection)),
 }
 
+type OnRead = (table: Tables[string], conditions: readonly Condition[]) => void
+
+function reportingReader(declared: Tables[string], onRead: OnRead): TableReader<ReadTable> {
+  const select = (method: 'find' | 'count') => (table: ReadTable, selection: Selection) => {
+    onRead(declared, selection.conditions)
+    return queryReader[method](table, selection)
+  }
+  return {
+    get(table, key) {
+      onRead(
+        declared,
+        Object.entries(key).map(([column, value]) => ({ column, operator: '=', values: [value as NonNull] })),
+      )
+      return queryReader.get(table, key)
+    },
+    find: select('find'),
+    count: select('count'),
+  }
+}
+
 /** Creates the read-only table handles for a query. */
-export function readHandles(query: object, tables: Tables, databaseOf: (name: string) => ReadDatabase): Record<string, unknown> {
+export function readHandles(
+  query: object,
+  tables: Tables,
+  databaseOf: (name: string) => ReadDatabase,
+  onRead?: OnRead,
+): Record<string, unknown> {
   const handles = Object.entries(tables).map(([name, declared]) => {
     // A query does not read the catalog, so any `readOnly` table may be a view.
     const schema = { name: declared.name, isView: declared.options.readOnly === true }
     const table: ReadTable = { database: databaseOf(declared.database.name), schema, key: declared.keyColumns, isWritable: false }
-    return [name, new ReadHandle(declared, null, table, queryReader, query)]
+    return [name, new ReadHandle(declared, null, table, onRead === undefined ? queryReader : reportingReader(declared, onRead), query)]
   })
   return Object.fromEntries(handles)
 }
@@ -71,12 +97,11 @@ export function readHandles(query: object, tables: Tables, databaseOf: (name: st
 export async function runDirectly<T>(
   batch: Batch,
   bindings: readonly Binding[],
-  hasSql: boolean,
-  reruns: Reruns,
+  { hasSql, reruns, onWrite }: { readonly hasSql: boolean; readonly reruns: Reruns; readonly onWrite: WriteListener | undefined },
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
   const missingRows = new MissingRows(hasSql || bindings.some(({ table }) => table.schema.readHasEffects === true), reruns.isTrial)
-  const access = new DirectAccess(batch, missingRows, reruns, preparedWaitOf(bindings.map(({ table }) => table)))
+  const access = new DirectAccess(batch, missingRows, reruns, preparedWaitOf(bindings.map(({ table }) => table)), onWrite)
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
@@ -121,14 +146,22 @@ class DirectAccess extends TableAccess {
   readonly #reruns: Reruns
   readonly #usedTables = new Set<BoundTable>()
   readonly #awaitPrepared: (() => Promise<unknown>) | null
+  readonly #onWrite: WriteListener | undefined
   /** `index` is the write's place in `statements`. */
   readonly #failedWrites: { readonly write: Write; readonly index: number }[] = []
   /** By the name of a database: resolves once it has answered all writes so far. A read need not wait for other databases. */
   readonly #written = new Map<string, Promise<unknown>>()
   #pendingReads = 0
 
-  constructor(batch: Batch, missingRows: MissingRows, reruns: Reruns, awaitPrepared: (() => Promise<unknown>) | null) {
+  constructor(
+    batch: Batch,
+    missingRows: MissingRows,
+    reruns: Reruns,
+    awaitPrepared: (() => Promise<unknown>) | null,
+    onWrite?: WriteListener,
+  ) {
     super(missingRows)
+    this.#onWrite = onWrite
     this.#batch = batch
     this.#awaitPrepared = awaitPrepared
     this.#reruns = reruns
@@ -159,6 +192,7 @@ class DirectAccess extends TableAccess {
   protected accept(write: Write | BlindWrite): void {
     const { shape, values } = write
     this.#beforeCall(shape.table)
+    this.#onWrite?.(write)
     this.ids.write(write, () => {
       // An earlier lock on the key may belong to a table of another search path.
       if (needsLock(write)) lockRows(shape.table, [values]).catch(() => undefined)

@@ -72,7 +72,7 @@ export const errorTable = Object.freeze({
     400,
     false,
     'The query cannot be watched',
-    'Give the query a key, and list that key in invalidates of the commands that change its result.',
+    'Make the query live. If it uses SQL, give it a key, and list that key in invalidates of the commands that change its result.',
   ),
   'watch-outdated': entry(409, true, "The key of the live query, or the caller's access, may have changed", 'Open the stream again.'),
   'route-unknown': entry(404, false, 'There is no such route', 'See /openapi.json for the routes of this app.'),

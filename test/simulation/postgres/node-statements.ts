@@ -97,10 +97,12 @@ register(nodes.leave('', ''), function* (session, [name, incarnation]) {
 })
 register(
   nodes.invalidatedSince(0),
-  nonBlocking((session, [since]) => {
+  nonBlocking((session, [since, taggingKey]) => {
     const home = session.get('headrace_home', homeKey)
     if (home === undefined) return rowsOf(staleColumns, [])
-    const common = { ...home, server: session.server.startedAt, behind: false }
+    const about = String(session.get('headrace_node', String(home['node']))?.['about'])
+    const tagged = taggingKey !== '' && about.includes(`${taggingKey}${home['owner']}`)
+    const common = { ...home, server: session.server.startedAt, behind: false, tagged }
     const batch = Number(home['batch'])
     const rows: Row[] = []
     for (let n = Math.max(Number(since) + 1, batch - (invalidationSlots - 1)); n <= batch; n++) {
@@ -111,4 +113,4 @@ register(
     return rowsOf(staleColumns, [...rows, { ...last, unfinished: session.get('headrace_stale', -1)?.['keys'] ?? null }])
   }),
 )
-const staleColumns = 'server:int behind:bool owner:text epoch:int batch:int keys:text unfinished:text'
+const staleColumns = 'server:int behind:bool owner:text epoch:int batch:int tagged:bool keys:text unfinished:text'

@@ -1,0 +1,25 @@
+/** Keeps a live query from calling another query, whose reads would not be recorded. */
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { OnDemandStorage } from '../queries/on-demand-storage.ts'
+
+const storage = new OnDemandStorage<{ readonly app: string; readonly query: string }>()
+
+export async function runLiveLoad(app: string, query: string, load: () => unknown): Promise<unknown> {
+  const running = { app, query }
+  storage.begin(running)
+  try {
+    return await storage.run(running, load)
+  } finally {
+    storage.end(running)
+  }
+}
+
+/** Throws 'app-invalid' if the `load` of one of the app's live queries is calling. */
+export function refuseInLiveLoad(app: string, called: string): void {
+  const running = storage.current
+  if (running?.app !== app) return
+  throw new HeadraceError(
+    'app-invalid',
+    `Query '${running.query}' is live, so it cannot call query '${called}'. Declare the tables, and pass them to a function that both queries use.`,
+  )
+}

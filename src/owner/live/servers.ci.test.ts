@@ -1,0 +1,4 @@
+import { testLiveQueries } from './test-support/conformance.ts'
+
+testLiveQueries('postgres')
+testLiveQueries('mariadb')
