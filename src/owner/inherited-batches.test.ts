@@ -1,14 +1,24 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
-import { defineApp, query } from '../index.ts'
+import { sqlite } from '../entries/sqlite.ts'
+import { defineApp, query, table } from '../index.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { withholdInherited } from './inherited-batches.ts'
+import { tableTagOf } from './live/tags.ts'
 import { Queries } from './queries/query-service.ts'
 
-it.each([[['balance']], [null]])('caches no result with the keys %j until an inherited batch is visible', async (stale) => {
+const tables = { accounts: table(sqlite('bank'), 'account') }
+
+it.each([
+  [['balance'], { key: () => 'balance' }],
+  [null, { key: () => 'balance' }],
+  [[], { live: true, tables }],
+])('caches no result until an inherited batch with the keys %j is visible', async (stale, options) => {
   let stored = 'old'
-  const balance = query('balance', { input: z.null(), key: () => 'balance', load: () => null })
-  const queries = new Queries(defineApp({ name: 'bank', commands: [], queries: [balance] }).definition, { load: async () => stored })
+  const balance = query('balance', { input: z.null(), ...options, load: () => null })
+  const queries = new Queries(defineApp({ name: 'bank', commands: [], queries: [balance] }).definition, {
+    load: async ({ withReads }) => (withReads ? `[[${tableTagOf(tables.accounts)},[]]]\n${stored}` : stored),
+  })
   onTestFinished(() => queries.close())
   const read = () => queries.run({ query: 'balance', input: 'null', tenant: 'default', caller: '' }, undefined)
   const [ended, revealed] = [deferred<boolean>(), deferred<void>()]

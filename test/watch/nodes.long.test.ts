@@ -73,7 +73,7 @@ test.each([
   ['one file and two edges', 1, ['--edges', '2']],
   ['partitions in files', 2, []],
 ])('with %s, watchers end at the truth although the reader and the owner are killed', async (_, partitions, args) => {
-  const { start, loadCount } = nodesOf({ partitions })
+  const { start, loadCount } = nodesOf({ partitions, live: true })
   const node = await start(args)
   const streams = await watchAll(node)
   expect(await loadsOfOneChange(node, streams, loadCount)).toBe(names.length)
@@ -130,14 +130,14 @@ const missing = serverMissing('postgres')
 
 describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   test.each([
-    ['one home', 'SIGSTOP', 1, 1],
-
-    ['partitions that share tables', 'SIGKILL', 2, 1],
-    ['shards', 'SIGKILL', 2, 2],
+    ['one home', 'SIGSTOP', 1, 1, true],
+    ['partitions that share tables', 'SIGKILL', 2, 1, true],
+    ['partitions that share tables and a key', 'SIGKILL', 2, 1, false],
+    ['shards', 'SIGKILL', 2, 2, true],
   ] as const)(
     'with %s, two nodes share each load, and watchers end at the truth after %s of an owner',
-    async (_, signal, partitions, count) => {
-      const { start, loadCount } = nodesOf({ partitions, urls: await Promise.all(Array.from({ length: count }, createDatabase)) })
+    async (_, signal, partitions, count, live) => {
+      const { start, loadCount } = nodesOf({ partitions, live, urls: await Promise.all(Array.from({ length: count }, createDatabase)) })
       const [first, second] = [await start(), await start()]
       const [onFirst, onSecond] = [await watchAll(first), await watchAll(second)]
       // A partition may still be moving to the second node, and a new owner loads each key once more.

@@ -15,6 +15,8 @@ export interface ScoresOptions extends AppOptions {
   readonly ttlMs?: number
   readonly nameLengthMax?: number
   readonly key?: (name: string) => string
+  /** If true, the query is live in place of its key. */
+  readonly live?: boolean
   /** The number of characters that are added to each result. */
   readonly padding?: number
   /** Called in each load, after the row has been read. */
@@ -27,6 +29,7 @@ export function scoresApp({
   nameLengthMax = 100,
   ttlMs = 3_600_000,
   key = (name) => name,
+  live = false,
   padding = 0,
   afterRead,
   ...options
@@ -41,7 +44,7 @@ export function scoresApp({
     partitionBy: 'name',
     tables,
     timeoutMs: 10_000,
-    invalidates: ({ name }) => [key(name)],
+    invalidates: ({ name }) => (live ? [] : [key(name)]),
     async run({ input: { name, points }, tables: { scores } }) {
       scores.upsert({ name, points: ((await scores.get(name))?.points ?? 0) + points })
       return accept()
@@ -49,7 +52,8 @@ export function scoresApp({
   })
   const score = query('score.get', {
     input: z.object({ name: z.string().max(nameLengthMax) }),
-    key: ({ name }) => key(name),
+    live,
+    key: live ? undefined : ({ name }) => key(name),
     partitionBy: 'name',
     caller,
     ttlMs,
