@@ -10,9 +10,12 @@ export const liveKeyPrefix = 'live:'
 export const contentOf = (value: unknown): string =>
   inspect(value, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true })
 
-/** `caller` is the output of the schema. It counts beside the caller's own text, because the schema may look up a role that has changed. */
-export function liveKeyOf({ definition }: AnyQuery, message: QueryMessage, caller: unknown): string {
-  if (definition.live === 'public') return liveKeyPrefix + digestOf(message.input)
-  const validated = definition.caller === undefined ? null : contentOf(caller)
-  return liveKeyPrefix + digestOf(JSON.stringify([message.input, message.tenant, message.caller, validated]))
+/**
+ * The outputs of the schemas count beside the texts, because a schema may look up something that has changed, such as a
+ * role. `lookedUp` is the output of an asynchronous input schema. Any other input may have the current time as a default.
+ */
+export function liveKeyOf({ definition }: AnyQuery, message: QueryMessage, caller: unknown, lookedUp: unknown): string {
+  const parts: unknown[] = [message.input, lookedUp === undefined ? null : contentOf(lookedUp)]
+  if (definition.live !== 'public') parts.push(message.tenant, message.caller, definition.caller === undefined ? null : contentOf(caller))
+  return liveKeyPrefix + digestOf(JSON.stringify(parts))
 }

@@ -108,13 +108,19 @@ describe('who shares a result', () => {
       load: (n, _, { tenant, caller }) => [++state.loads, n, tenant, caller.id, caller.role].join(),
     })
     const shared = query('shared', { ...common, caller, live: 'public', load: () => ++state.loads })
+    const lookedUp = query('looked-up', {
+      ...common,
+      input: z.int().transform(async () => state.role),
+      live: 'public',
+      load: (role) => role,
+    })
     // @ts-expect-error: a public query has no caller
     const prying = query('prying', { ...common, live: 'public', load: (_, __, { caller }) => caller })
     const nesting = query('nesting', { ...common, live: true, load: (): Promise<unknown> => app.query(shared, 1, { caller: { id: 'a' } }) })
     const app = await startForTest(
-      defineApp({ name: 'notes', dataDir: temporaryFolder(), commands: [], queries: [own, shared, prying, nesting] }),
+      defineApp({ name: 'notes', dataDir: temporaryFolder(), commands: [], queries: [own, shared, lookedUp, prying, nesting] }),
     )
-    return { app, state, own, shared, prying, nesting }
+    return { app, state, own, shared, lookedUp, prying, nesting }
   }
 
   test('live: true keeps one for each input, tenant and caller', async () => {
@@ -132,6 +138,13 @@ describe('who shares a result', () => {
     expect([await ask(1, 't', { id: 'a' }), await ask(1, 'u', { id: 'b' }), await ask(2, 't', { id: 'a' })]).toEqual([1, 1, 2])
     await expect(ask(1, 't', {})).rejects.toMatchObject({ code: 'caller-refused' })
     await expect(app.query(prying, 1)).rejects.toThrow("Replace live: 'public' with live: true.")
+  })
+
+  test('a result is not kept for an input whose lookup has changed', async () => {
+    const { app, lookedUp, state } = await start()
+    expect(await app.query(lookedUp, 1)).toBe('admin')
+    state.role = 'guest'
+    expect(await app.query(lookedUp, 1)).toBe('guest')
   })
 
   test('a live query cannot call another query', async () => {

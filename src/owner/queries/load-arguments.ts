@@ -12,6 +12,7 @@ import { contentOf, liveKeyOf } from '../live/live-key.ts'
 export interface LoadArguments {
   readonly value: unknown
   readonly caller: unknown
+  readonly isInputAsync: boolean
 }
 
 /** If the message has a `cacheKey`, both methods throw 'watch-outdated' for arguments with another key. */
@@ -47,15 +48,17 @@ export class ArgumentSource {
     const { name, definition } = this.#query
     try {
       const caller: unknown = await validateCaller(`query '${name}'`, definition.caller, this.#message.caller, this.#timeoutMs)
-      return { caller, value: await validateInput(`query '${name}'`, definition.input, JSON.parse(this.#message.input), this.#timeoutMs) }
+      const value: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(this.#message.input), this.#timeoutMs)
+      return { caller, value: await value, isInputAsync: value instanceof Promise }
     } catch (error) {
       // Those who share a load get its error, unless the error is known to concern one caller.
       throw this.#message.cacheKey === undefined || (HeadraceError.is(error) && isCallerError(error)) ? error : this.#keyChangedError()
     }
   }
 
-  #hasKey({ value, caller }: LoadArguments): boolean {
-    if (isLive(this.#query)) return liveKeyOf(this.#query, this.#message, caller) === this.#message.cacheKey
+  #hasKey({ value, caller, isInputAsync }: LoadArguments): boolean {
+    if (isLive(this.#query))
+      return liveKeyOf(this.#query, this.#message, caller, isInputAsync ? value : undefined) === this.#message.cacheKey
     try {
       return this.#query.definition.key?.(value, { tenant: this.#message.tenant, caller: caller as never }) === this.#message.cacheKey
     } catch {
@@ -65,7 +68,7 @@ export class ArgumentSource {
 
   #keyChangedError(): HeadraceError {
     const remedy = isLive(this.#query)
-      ? 'The caller schema must give equal results for the same caller.'
+      ? 'Its schemas must give equal results for the same request.'
       : 'key() must not depend on the process. If it changes its arguments, let it change a copy.'
     return new HeadraceError('watch-outdated', `The key of query '${this.#query.name}' has changed. Open the stream again. ${remedy}`)
   }

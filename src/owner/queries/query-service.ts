@@ -99,7 +99,7 @@ export class Queries implements QuerySource {
     const caller = (validatedCaller instanceof Promise ? await this.#countValidation(validatedCaller) : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
     const input: unknown = checked instanceof Promise ? await this.#countValidation(checked) : checked
-    if (definition.key === undefined) return liveKeyOf(query, message, caller)
+    if (definition.key === undefined) return liveKeyOf(query, message, caller, checked instanceof Promise ? input : undefined)
     const key = definition.key(input, { tenant: message.tenant, caller })
     if (typeof key !== 'string') {
       discardPromise(key)
