@@ -24,6 +24,7 @@ export class Watcher {
   #onStarted = (): void => {}
   #socket: Socket | undefined
   #timer: NodeJS.Timeout | undefined
+  #attempt = { host: '', startedAt: 0 }
   #retryMs = 3_000
   #lastEventId: string | undefined
 
@@ -35,6 +36,14 @@ export class Watcher {
     this.#connect()
   }
 
+  /** Says what a watcher without a stream waits for. After a server's backlog has overflowed, TCP may pause for a minute. */
+  get waitsFor(): string {
+    const { host, startedAt } = this.#attempt
+    if (this.#socket?.destroyed !== false) return `its next attempt, after ${this.streams} streams and the problem ${this.problems.at(-1)}`
+    const what = this.#socket.connecting ? 'a connection' : `a response on port ${this.#socket.localPort}`
+    return `${what} from ${host}, for ${Math.round(performance.now() - startedAt)} ms`
+  }
+
   close(): void {
     clearTimeout(this.#timer)
     this.#socket?.removeAllListeners('close').destroy()
@@ -44,6 +53,7 @@ export class Watcher {
     const { host, hostname, port, pathname, search } = new URL(this.#nextUrl())
     const socket = connect(Number(port), hostname).setEncoding('latin1')
     this.#socket = socket
+    this.#attempt = { host, startedAt: performance.now() }
     const resume = this.#lastEventId === undefined ? '' : `last-event-id: ${this.#lastEventId}\r\n`
     socket.write(`GET ${pathname}${search} HTTP/1.1\r\nhost: ${host}\r\naccept: text/event-stream\r\n${resume}\r\n`)
     let unread = ''

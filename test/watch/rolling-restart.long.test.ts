@@ -40,11 +40,12 @@ it.skipIf(missing !== null)(
     let stopping: Promise<unknown> | undefined
     const stopOrders = (): Promise<unknown> => (stopping ??= Promise.all(loads.map((load) => load.stop())))
     afterTest(stopOrders)
+    const waiting = () => watchers.filter(({ isOpen, refusal }) => !isOpen && refusal === null).slice(0, 20)
 
     for (const member of members) {
       await fleet.leave(member)
       await fleet.join(member.port)
-      await expect.poll(() => watchers.filter(({ isOpen, refusal }) => !isOpen && refusal === null).length).toBe(0)
+      await expect.poll(() => waiting().map(({ waitsFor }) => waitsFor)).toEqual([])
       await Promise.all(loads.map((load) => load.progress(shelves)))
     }
     await stopOrders()
