@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'
 import { type AddressInfo, connect, type Socket } from 'node:net'
-import { Readable } from 'node:stream'
+import { PassThrough, Readable } from 'node:stream'
 import { fastify as createFastify, type FastifyInstance, type FastifyRequest } from 'fastify'
 import { describe, expect, test } from 'vitest'
 import { type CreateServerOptions, headrace, isAccessCheck } from '../../src/edge/index.ts'
@@ -206,6 +206,25 @@ describe('a caller who loses access loses only that stream', () => {
     await once(outer, 'listening')
     await revoke(`http://127.0.0.1:${(outer.address() as AddressInfo).port}`, users, add, checks)
   })
+})
+
+test('a request ends without a result if a hook sets a status, or responds and lets the handler run', async () => {
+  const { app } = scoresApp({ dataDir: temporaryFolder() })
+  const fastify = createFastify()
+  const page = new PassThrough()
+  fastify.addHook('onRequest', async ({ headers: { status, body } }, reply) => {
+    reply.code(Number(status))
+    if (body !== undefined) void reply.send(body === 'piped' ? page : body)
+  })
+  fastify.addHook('preHandler', async ({ headers }) => void (headers['body'] === 'piped' && setImmediate(() => page.end('piped'))))
+  fastify.addHook('onSend', async ({ headers }) => (headers['body'] === 'slow' ? pause(1) : undefined))
+  await fastify.register(headrace, { app: await startForTest(app) })
+  afterTest(() => fastify.close())
+  const url = `${await fastify.listen({ host: '127.0.0.1', port: 0 })}/queries/score.get?name=a`
+  for (const sent of [{ status: '403' }, { status: '202' }, { status: '403', body: 'slow' }, { status: '200', body: 'piped' }]) {
+    const response = await fetch(url, { headers: { ...headers, ...sent } })
+    expect([response.status, await response.text()]).toEqual([Number(sent.status), sent.body ?? ''])
+  }
 })
 
 test("a stream outlasts the server's timeouts, and its access checks are marked and run no onSend hook", async () => {

@@ -1,7 +1,8 @@
 /** Writes events to a response. An output never queues events: its user writes only while `isWritable` is true. */
 import type { OutgoingHttpHeaders, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { onSendHookHandler } from 'fastify'
+import type { FastifyReply, onSendHookHandler } from 'fastify'
+import { wantsEvents } from '../routes/event-stream-format.ts'
 import type { Reply } from '../routes/request-reply-types.ts'
 
 /** Events as bytes, which any number of outputs can share. */
@@ -65,14 +66,33 @@ class SocketOutput implements EventOutput {
 }
 
 const opening = new WeakMap<Reply, ResponseOutput>()
+/** The requests for a stream whose ordinary response has passed the `onSend` hooks. */
+const answered = new WeakSet<Reply>()
+
+/**
+ * Returns true if a hook has responded, or has set a status with which no stream can start. The response then ends
+ * without a result. Fastify calls the handler even while a hook's response is on its way, and does not reveal that. So
+ * an empty response is sent in any case, and the later of two responses is dropped.
+ */
+export function endIfRefused(reply: FastifyReply): boolean {
+  if (answered.has(reply)) return true
+  if (reply.statusCode === 200) return false
+  reply.send()
+  return true
+}
 
 /**
  * The route's own `onSend` hook, which runs after the server's hooks have set their headers. It takes the response of a
  * live query away from Fastify. A piped stream would double the memory of a watcher, and the server's timeouts would cut it.
  */
-export const takeOverResponse: onSendHookHandler = (request, reply, _payload, done) => {
+export const takeOverResponse: onSendHookHandler = (request, reply, payload, done) => {
+  if (!wantsEvents(request)) return done()
+  if (answered.has(reply) && (payload === undefined || reply.raw.headersSent)) return
   const output = opening.get(reply)
-  if (!opening.delete(reply) || reply.statusCode !== 200) return done()
+  if (!opening.delete(reply) || reply.statusCode !== 200) {
+    answered.add(reply)
+    return done()
+  }
   if (request.raw.httpVersionMajor === 1) request.raw.socket.setTimeout?.(0)
   // If a header is invalid, this call throws, and Fastify must still be able to respond.
   reply.raw.writeHead(200, reply.getHeaders() as OutgoingHttpHeaders)

@@ -14,6 +14,7 @@ import { detach } from '../../std/async/detach.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Edge } from '../edge.ts'
+import { endIfRefused } from './event-output.ts'
 
 /** The maximum time that the hooks and `identify` may take for a copy, in milliseconds. */
 const checkMsMax = 30_000
@@ -34,8 +35,7 @@ export function watchQuery(edge: Edge, server: Server) {
   const identify = (request: FastifyRequest): Promise<Sender> =>
     context.runInAsyncScope(() => Promise.resolve().then(() => identifyThroughHooks(server, request)))
   return (request: FastifyRequest<{ Params: { name: string } }>, reply: FastifyReply): FastifyReply => {
-    // If a hook sends a refusal and does not return the reply, Fastify may call the handler while the refusal is on its way.
-    if (reply.statusCode !== 200) return reply
+    if (endIfRefused(reply)) return reply
     const check = checks.get(request.raw)
     if (check !== undefined) {
       check.resolve(edge.watchStreams.identify(request))
