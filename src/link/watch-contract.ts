@@ -15,6 +15,8 @@ export interface WatchFields {
   readonly poll?: Poll | undefined
   /** True for the first check of a watcher. The reply then also has `resultId`, if the current result is loaded. */
   readonly joins?: boolean | undefined
+  /** Asks for a ticket with this time of issue, in milliseconds since 1970 (see `watch/ticket.ts`). */
+  readonly ticketAt?: number | undefined
   /** True if an agent has already chosen the node that loads the result. Only for partitions that share their tables. */
   readonly isRouted?: true | undefined
 }
@@ -22,6 +24,7 @@ export interface WatchFields {
 export interface WatchReply {
   /** All watchers with the same query and key get the same results. */
   readonly key: string
+  readonly ticket?: string | undefined
   /** Identifies the current result. Unlike a digest, an id never returns after the result has changed. */
   readonly resultId?: string | undefined
   /** Absent if the request had no poll, or if the edge already has the current result. */

@@ -49,7 +49,12 @@ export class QueryRouting {
       () => refreshes.run(),
     )
     this.queries = queries
-    this.#watchService = new WatchService(this.#definition, queries, refreshMsOf(membership.layout.count))
+    this.#watchService = new WatchService(
+      this.#definition,
+      queries,
+      refreshMsOf(membership.layout.count),
+      membership.keyOf('watch tickets'),
+    )
   }
 
   async ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {

@@ -2,6 +2,7 @@
  * Serves the polls of all edges of all nodes, so that a change costs one load. Each owner has its own service, which
  * starts empty. If partitions share their tables, the agents have the services instead.
  */
+import { randomUUID } from 'node:crypto'
 import type { Definition } from '../app/definition.ts'
 import { limitTable } from '../app/options.ts'
 import { resultTtlMsDefault } from '../app/query.ts'
@@ -11,6 +12,7 @@ import { Lifetime } from '../std/async/lifetime.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { isCallerError, type QuerySource } from './contract.ts'
 import { Pacer, requestCostMs } from './pacer.ts'
+import { signTicket } from './ticket.ts'
 import { WatchedKey, type WatchedKeyDependencies } from './watched-key.ts'
 
 /** A result is kept this long without a poll, in milliseconds. A busy edge waits before it polls again. */
@@ -24,6 +26,7 @@ export class WatchService {
   readonly #app: App
   readonly #source: QuerySource
   readonly #refreshMs: number
+  readonly #ticketSecret: string
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
   readonly #pacer = new Pacer(this.#lifetime)
   /** By key, and then by the query's name. Queries with the same key are invalidated together, and share nothing else. */
@@ -36,16 +39,18 @@ export class WatchService {
 
   /**
    * Every `refreshMs` milliseconds, the service asks for the invalidations of other processes. That is also how an owner
-   * notices that it is cut off from home, and may be missing the commits of its successor.
+   * notices that it is cut off from home, and may be missing the commits of its successor. Services that check the
+   * same watchers need the same `ticketSecret`.
    */
-  constructor(app: App, source: QuerySource, refreshMs = 1_000) {
+  constructor(app: App, source: QuerySource, refreshMs = 1_000, ticketSecret: string = randomUUID()) {
+    this.#ticketSecret = ticketSecret
     this.#app = app
     this.#source = source
     this.#refreshMs = refreshMs
   }
 
   /** See `Link.watch`. */
-  async watch({ poll, joins, isRouted: _, ...message }: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
+  async watch({ poll, joins, ticketAt, isRouted: _, ...message }: WatchMessage, signal?: AbortSignal): Promise<WatchReply> {
     const cacheKey = await this.#source.keyOf(message).catch((thrown: unknown) => {
       const error = headraceErrorOf(thrown, 'internal')
       if (poll === undefined || isCallerError(error) || error.code === 'overloaded') throw thrown
@@ -54,6 +59,7 @@ export class WatchService {
     })
     // Two shards can have different results under the same cache key.
     const key = `${this.#app.partition?.index ?? ''}:${cacheKey}`
+    if (ticketAt !== undefined) return { key, ticket: signTicket(this.#ticketSecret, message, ticketAt) }
     if (poll === undefined && !(joins && this.#keys.get(cacheKey)?.has(message.query))) return { key }
     if (poll !== undefined && poll.key !== key) throw new HeadraceError('watch-outdated')
     await this.#source.waitUntilFresh()

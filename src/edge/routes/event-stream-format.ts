@@ -13,6 +13,6 @@ export function wantsEvents({ method, raw }: Pick<Request, 'method' | 'raw'>): b
 }
 
 /** Returns the last event of a stream, after which a browser reconnects in `retryMs` milliseconds. */
-export function problemEvent(problem: Problem, retryMs: number): string {
-  return `retry: ${retryMs}\nevent: problem\ndata: ${JSON.stringify(problem)}\n\n`
+export function problemEvent(problem: Problem, retryMs: number, name = 'problem'): string {
+  return `retry: ${retryMs}\nevent: ${name}\ndata: ${JSON.stringify(problem)}\n\n`
 }

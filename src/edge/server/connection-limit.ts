@@ -18,7 +18,7 @@ import { readOpenFilesLimit, reservedFiles } from '../../std/os/socket-limits.ts
 import type { LimitedServer } from '../contract.ts'
 import { problemEvent, streamHeaders, wantsEvents } from '../routes/event-stream-format.ts'
 import { problemMediaType, problemOf } from '../routes/problem-document.ts'
-import { randomRetryMs } from '../watch/watch-stream.ts'
+import { randomRetryMs } from '../watch/event-response.ts'
 import { lingeringClose } from './lingering-close.ts'
 
 /** The hold grows with the number of excess connections, so callers that reconnect at once get about 250 refusals a second in all. */

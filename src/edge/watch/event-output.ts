@@ -23,7 +23,7 @@ export function frameOf(text: string): Frame {
 
 export interface EventOutput {
   readonly isWritable: boolean
-  write(frame: Frame): void
+  write(frame: Frame, prefix?: Frame): void
   /** Writes the last frame, and ends the response. */
   end(frame: Frame): void
 }
@@ -53,8 +53,13 @@ class SocketOutput implements EventOutput {
     return this.#socket.writableLength === 0 && this.#socket.writable
   }
 
-  write({ chunk }: Frame): void {
+  write({ chunk }: Frame, prefix?: Frame): void {
+    if (prefix !== undefined) {
+      this.#socket.cork()
+      this.#socket.write(prefix.chunk)
+    }
     this.#socket.write(chunk)
+    if (prefix !== undefined) this.#socket.uncork()
     // A socket emits 'drain' only after its buffer was full, so an empty write reports when the rest has been sent.
     if (this.#socket.writableLength > 0) this.#socket.write(noBytes, this.#onWritable)
   }
@@ -117,7 +122,8 @@ class ResponseOutput implements EventOutput {
     if (this.isWritable) this.#onWritable()
   }
 
-  write(frame: Frame): void {
+  write(frame: Frame, prefix?: Frame): void {
+    if (prefix !== undefined) this.write(prefix)
     if (Array.isArray(this.#target)) this.#target.push(() => this.write(frame))
     else this.isWritable = !this.#target.writableEnded && this.#target.write(frame.bytes)
   }

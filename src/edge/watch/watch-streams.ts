@@ -1,20 +1,25 @@
-/** Serves the live queries of one edge: admits streams up to `watchersMax`, and refuses the others. */
+/** Serves the live queries of one edge: admits watchers up to `watchersMax`, and refuses the others. */
+import { parse } from 'node:querystring'
 import type { FastifyBaseLogger } from 'fastify'
 import type { Registry } from 'prom-client'
-import type { Sender } from '../../link/contract.ts'
+import type { QueryMessage, Sender, WatchRequest } from '../../link/contract.ts'
+import { forward } from '../../link/forward.ts'
 import { addWatchMetrics } from '../../observe/watch-metrics.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Subscriptions } from '../../watch/subscriptions.ts'
+import { checkTicket, issueTicket } from '../../watch/ticket.ts'
 import type { IdentityCache } from '../admission/identity-cache.ts'
-import { StreamSlots } from '../admission/open-stream-limiter.ts'
+import { type Stream, StreamSlots } from '../admission/open-stream-limiter.ts'
 import type { LimitedServer, ServedApp } from '../contract.ts'
 import type { EdgeLimits } from '../options.ts'
 import { asHeadraceError, type Problem, reportProblem, sendProblem } from '../routes/problem-document.ts'
 import { parseQueryInput } from '../routes/query-input.ts'
 import type { Connection, NamedRequest, Reply, Request } from '../routes/request-reply-types.ts'
 import { problemEvent, streamHeaders } from '../routes/event-stream-format.ts'
-import { randomRetryMs, type StreamHost, WatchStream } from './watch-stream.ts'
+import { randomRetryMs } from './event-response.ts'
+import { parseEntries, type SharedHost, SharedStream, sharedName } from './shared-stream.ts'
+import { type StreamHost, WatchStream } from './watch-stream.ts'
 
 /** The maximum number of watchers that are being identified. Commands need the rest of `queriesMax` for their own callers. */
 const identifyingMax = 200
@@ -23,6 +28,16 @@ const identifyWaitersMax = 2_000
 
 /** Without `no-store`, Chromium makes a second stream of the same URL wait for the cache entry of the first. */
 const headers = Object.entries({ ...streamHeaders, 'cache-control': 'no-store, no-cache, no-transform' })
+
+function withHeaders(reply: Reply): Reply {
+  for (const [name, value] of headers) reply.header(name, value)
+  return reply
+}
+
+const wantsTicket = /;\s*ticket=1\b/
+
+/** Repeats the access check of a request. With a `target`, checks the same request for another query (see `CheckAccess`). */
+type Recheck = (target?: string) => Promise<QueryMessage>
 
 export interface WatchStreamsDependencies {
   readonly served: ServedApp
@@ -33,12 +48,16 @@ export interface WatchStreamsDependencies {
   readonly registry: Registry
 }
 
-export class WatchStreams implements StreamHost {
+export class WatchStreams implements StreamHost, SharedHost {
   readonly subscriptions: Subscriptions
   readonly heartbeatMs: number
   readonly #dependencies: WatchStreamsDependencies
   readonly #slots: StreamSlots
   readonly #identifying = new Semaphore(identifyingMax)
+  readonly #watch: WatchRequest
+  /** The shared streams that have had a slot, and the number of slots that their entries have now. */
+  readonly #shared = new Set<SharedStream>()
+  #entryCount = 0
   /** The number that has been added to the server's limit on connections. */
   #addedConnections = 0
   /** A failed load ends all streams of its key with the same error, which is logged once. */
@@ -48,29 +67,69 @@ export class WatchStreams implements StreamHost {
     const { served, limits, registry } = dependencies
     const onLag = addWatchMetrics(registry, () => this.subscriptions.groups)
     this.#dependencies = dependencies
+    this.#watch = forward(() => served.link).watch
     this.heartbeatMs = limits.heartbeatMs
     this.#slots = new StreamSlots(limits.watchersMax, `All ${limits.watchersMax} streams that watchersMax allows are open.`)
     this.subscriptions = new Subscriptions(served.link, () => served.limits, onLag)
   }
 
-  async identify(request: Request): Promise<Sender> {
+  /** Identifies the caller, and reads the query and its input. */
+  async messageOf(request: NamedRequest): Promise<QueryMessage> {
+    const sender = await this.#identify(request)
+    const input = parseQueryInput(request.query as Record<string, unknown>, this.#dependencies.served.limits.jsonDepthMax)
+    return { query: request.params.name, ...sender, input }
+  }
+
+  async #identify(request: Request): Promise<Sender> {
     if (this.#identifying.waiting >= identifyWaitersMax) throw new HeadraceError('overloaded', 'Too many watchers are being identified.')
     return this.#identifying.use(async () => this.#dependencies.identities.identify(request, this.subscriptions.identityAgeMsMax))
   }
 
-  /** Responds to the request. `identify` is called for the later access checks. Never rejects. */
-  async open(request: NamedRequest, reply: Reply, connection: Connection, identify = this.identify.bind(this, request)): Promise<void> {
-    const { served } = this.#dependencies
+  /** The `Recheck` of the fast path, which has no hooks and no prefix. */
+  #recheck(request: NamedRequest, target?: string): Promise<QueryMessage> {
+    if (target === undefined) return this.messageOf(request)
+    const [name = '', search = ''] = target.split(/\?(.*)/)
+    return this.messageOf({ ...request, url: `/queries/${target}`, params: { name }, query: parse(search) })
+  }
+
+  /** Responds to the request. Never rejects. */
+  async open(
+    request: NamedRequest,
+    reply: Reply,
+    connection: Connection,
+    recheck: Recheck = this.#recheck.bind(this, request),
+  ): Promise<void> {
+    const isGone = (): boolean => request.raw.socket?.destroyed === true || reply.raw?.writableEnded === true
     try {
-      const sender = await this.identify(request)
-      const input = parseQueryInput(request.query as Record<string, unknown>, served.limits.jsonDepthMax)
-      if (request.raw.socket?.destroyed === true || reply.raw?.writableEnded === true) return
-      const message = { query: request.params.name, ...sender, input }
-      this.#slots.acquire(sender.tenant, () => new WatchStream(this, message, reply, connection, identify))
+      if (request.params.name === sharedName) {
+        if (!isGone()) new SharedStream(this, parseEntries(request.query as Record<string, unknown>), reply, connection, recheck)
+        return
+      }
+      const message = await this.messageOf(request)
+      const ticket = wantsTicket.test(request.raw.headers.accept ?? '') ? await issueTicket(this.#watch, message) : undefined
+      if (isGone()) return
+      if (ticket !== undefined) return void withHeaders(reply).send(`event: ticket\ndata: ${ticket}\n\n`)
+      this.#slots.acquire(message.tenant, () => new WatchStream(this, message, reply, connection, recheck))
       this.#updateConnectionLimit()
     } catch (error) {
       this.refuse(reply, asHeadraceError(error))
     }
+  }
+
+  checkTicket(message: QueryMessage, ticket: string): Promise<void> {
+    return checkTicket(this.#watch, message, ticket)
+  }
+
+  acquireEntry(tenant: string, stream: SharedStream, open: () => Stream): void {
+    this.#slots.acquire(tenant, open)
+    this.#entryCount += 1
+    this.#shared.add(stream)
+    this.#updateConnectionLimit()
+  }
+
+  releaseEntry(entry: Stream): void {
+    this.#slots.release(entry)
+    this.#entryCount -= 1
   }
 
   /** Ends all streams, and refuses new ones. */
@@ -78,20 +137,22 @@ export class WatchStreams implements StreamHost {
     this.subscriptions.close()
   }
 
-  onClose(stream: WatchStream): void {
-    this.#slots.release(stream)
+  onClose(stream: WatchStream | SharedStream): void {
+    if (stream instanceof SharedStream) this.#shared.delete(stream)
+    else this.#slots.release(stream)
     this.#updateConnectionLimit()
   }
 
   /** Watchers do not count toward the server's limit on connections, so they cannot lock out commands. */
   #updateConnectionLimit(): void {
     const { server } = this.#dependencies
-    if (server.maxConnections > 0) server.maxConnections += this.#slots.size - this.#addedConnections
-    this.#addedConnections = this.#slots.size
+    const connections = this.#slots.size - this.#entryCount + this.#shared.size
+    if (server.maxConnections > 0) server.maxConnections += connections - this.#addedConnections
+    this.#addedConnections = connections
   }
 
   setHeaders(reply: Reply): Reply {
-    for (const [name, value] of headers) reply.header(name, value)
+    withHeaders(reply)
     // After the stream, the connection would count toward the server's limit again.
     if (reply.request.raw.httpVersionMajor === 1) reply.header('connection', 'close')
     return reply.header('headrace-heartbeat-ms', String(this.heartbeatMs))
@@ -101,15 +162,12 @@ export class WatchStreams implements StreamHost {
   refuse(reply: Reply, error: HeadraceError): void {
     // The query has worked for a client that reconnects, so any error of the node may pass.
     const isReconnect = reply.request.raw.headers['last-event-id'] !== undefined
-    if (error.retryable || (isReconnect && error.status >= 500)) this.setHeaders(reply).send(this.lastEventOf(error))
-    else sendProblem(reply, this.#problemOf(error))
+    if (error.retryable || (isReconnect && error.status >= 500))
+      this.setHeaders(reply).send(problemEvent(this.problemOf(error), randomRetryMs()))
+    else sendProblem(reply, this.problemOf(error))
   }
 
-  lastEventOf(error: HeadraceError): string {
-    return problemEvent(this.#problemOf(error), randomRetryMs())
-  }
-
-  #problemOf(error: HeadraceError): Problem {
+  problemOf(error: HeadraceError): Problem {
     const problem = this.#problems.get(error) ?? reportProblem(error, this.#dependencies.log, 'a live query failed')
     this.#problems.set(error, problem)
     return problem
