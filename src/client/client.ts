@@ -12,6 +12,7 @@ import { parametersOf } from './query-parameters.ts'
 import { NodeSelector, platformClock } from './node-selection.ts'
 import { platformFetch, streamingFetch } from './platform-fetch.ts'
 import { RetryLoop } from './retry-loop.ts'
+import { SharedStreams } from './shared-streams.ts'
 import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WatchOptions, WithAnyHeaders } from './types.ts'
 import type { WatchRequest } from './watch-loop.ts'
 
@@ -37,7 +38,7 @@ export interface ClientOptions {
 const optionNames = ['urls', 'headers', 'timeoutMs', 'retryShare', 'fetch']
 const queryOptionNames = ['headers', 'signal', 'timeoutMs']
 const commandOptionNames = ['id', ...queryOptionNames]
-const watchOptionNames = ['onError', ...queryOptionNames]
+const watchOptionNames = ['onError', 'whileHidden', ...queryOptionNames]
 /** The longest delay that `setTimeout` supports. */
 const timeoutMsMax = 2 ** 31 - 1
 
@@ -89,7 +90,7 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
     return sendQuery(retryLoop, await prepareCall(name, options), parameters)
   }
   // Watches have their own node selector, so that commands never wait for a probe behind reconnecting watches.
-  const watchTransport = { nodes: new NodeSelector(urls, platformClock), fetch: options.fetch ?? streamingFetch }
+  const watchTransport = { nodes: new NodeSelector(urls, platformClock), shared: new SharedStreams(options.fetch ?? streamingFetch) }
   const prepareWatch: PrepareWatch = (name, input, options) => {
     checkNames(name, options, watchOptionNames)
     const { onError } = options
@@ -104,6 +105,8 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
       parameters,
       timeoutMs,
       onError,
+      signal: options.signal,
+      whileHidden: options.whileHidden === true,
       prepareCall: (signal) => prepareCall(name, { headers, timeoutMs, signal }),
     }
   }

@@ -29,7 +29,7 @@ test('returns the events that were written, for any line ending and any chunks',
         '',
       ])
       const stream = ['\ufeffretry: 7', '', ...fields, 'retry: soon', 'data: unfinished', ''].join(ending)
-      const events = written.map(({ type, lines }) => ({ type, data: lines.join('\n') }))
+      const events = written.map(({ type, lines }) => ({ type, data: lines.join('\n'), id: type === 'message' ? '1' : undefined }))
       expect(parse(Buffer.from(stream), sizes)).toEqual({ events, retryMs: 7 })
     }),
   )

@@ -5,6 +5,8 @@
 export interface StreamEvent {
   readonly type: string
   readonly data: string
+  /** Only the event's own id. Undefined if it has none. */
+  readonly id: string | undefined
 }
 
 export class EventStreamParser {
@@ -14,6 +16,7 @@ export class EventStreamParser {
   #line = ''
   #endedWithCr = false
   #type = ''
+  #id: string | undefined
   #data: string | null = null
 
   /** The number of characters that are buffered for the unfinished event. */
@@ -35,7 +38,8 @@ export class EventStreamParser {
         this.#readField(line)
         continue
       }
-      if (this.#data !== null) events.push({ type: this.#type || 'message', data: this.#data })
+      if (this.#data !== null) events.push({ type: this.#type || 'message', data: this.#data, id: this.#id })
+      this.#id = undefined
       this.#type = ''
       this.#data = null
     }
@@ -47,6 +51,7 @@ export class EventStreamParser {
     const value = line.slice(name.length + (line[name.length + 1] === ' ' ? 2 : 1))
     if (name === 'data') this.#data = this.#data === null ? value : `${this.#data}\n${value}`
     else if (name === 'event') this.#type = value
+    else if (name === 'id') this.#id = value
     else if (name === 'retry' && /^\d+$/.test(value)) this.retryMs = Number(value)
   }
 }

@@ -11,7 +11,9 @@ export type {
   GivenHeaders,
   HeaderFields,
   HeadersOption,
+  Watch,
   WatchOptions,
+  WatchSnapshot,
   WithAnyHeaders,
 } from './types.ts'
 export type { Outcome } from '../app/contract.ts'

@@ -11,6 +11,9 @@ export function problemOf({ text }: Reply): Problem | null {
   return typeof document?.['code'] === 'string' ? (document as Problem) : null
 }
 
+/** Returns true if Headrace has written the reply. The JSON of a proxy or a hook may also have a `code`. */
+export const isFromHeadrace = (reply: Reply): boolean => String(problemOf(reply)?.['type']).startsWith('urn:headrace:error:')
+
 /** Parses `text` as a JSON object. Returns null if the text is not valid JSON or is a primitive value. */
 export function documentOf(text: string): Readonly<Record<string, unknown>> | null {
   try {

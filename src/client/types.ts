@@ -40,12 +40,32 @@ export interface CommandOptions extends CallOptions {
 export interface WatchOptions {
   /** Headers that replace the client's headers with the same names. A function is called again before each reconnect. */
   readonly headers?: HeadersOption | undefined
-  /** Closes the connection, and ends the loop without an error. */
+  /** Ends the watch without an error. */
   readonly signal?: AbortSignal | undefined
-  /** The timeout for the first result, in milliseconds. Default: the client's `timeoutMs`. */
+  /** How long a loop waits for the first result, in milliseconds. Default: the client's `timeoutMs`. */
   readonly timeoutMs?: number | undefined
-  /** Called with each error after which the watch reconnects. If the function throws, the loop throws the same error. */
+  /** Called with each error after which the watch reconnects. If the function throws, the watch ends with the same error. */
   readonly onError?: ((error: ClientError) => void) | undefined
+  /** If true, the watch stays connected while its page is hidden. Default: false. */
+  readonly whileHidden?: boolean | undefined
+}
+
+/**
+ * The state of a watch. `result` is the newest result, and is current only while the status is 'live'. While the status
+ * is 'connecting', `error` is the reason for the last retry. A watch that has 'ended' has an `error`, unless its signal aborted.
+ */
+export type WatchSnapshot<Result> =
+  | { readonly status: 'live'; readonly result: Result; readonly error: undefined }
+  | { readonly status: 'connecting' | 'ended'; readonly result: Result | undefined; readonly error: Error | undefined }
+
+/** The results of a live query, as an async iterable and as a store. The store's functions need no `this`. */
+export interface Watch<Result> extends AsyncGenerator<Result, void, undefined> {
+  /** Calls `listener` whenever the snapshot changes, and returns a function that unsubscribes. The first listener starts the watch. */
+  readonly subscribe: (listener: () => void) => () => void
+  /** Returns the same object until the state changes. */
+  readonly getSnapshot: () => WatchSnapshot<Result>
+  /** Returns the state before the first result, for server rendering and hydration. */
+  readonly getServerSnapshot: () => WatchSnapshot<Result>
 }
 
 /**

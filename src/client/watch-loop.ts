@@ -3,16 +3,20 @@
  *
  * The loop works in rounds. A round makes one attempt on each usable node, in quick succession. The next round starts
  * after the delay that the server has requested, or after a backoff if that is longer. A result resets the backoff.
+ *
+ * An attempt uses a shared stream. If that does not work, for example because a proxy does not pass its URL, one attempt
+ * uses a stream of its own. Only a refusal by Headrace at the query's own URL ends the loop.
  */
 import { backoffMs, pause } from '../std/async/backoff.ts'
 import { errorMessage, isInstance } from '../std/errors/thrown-values.ts'
 import { ClientError } from './error.ts'
 import type { Node, NodeSelector } from './node-selection.ts'
-import { problemOf } from './problem-document.ts'
+import { isFromHeadrace, problemOf } from './problem-document.ts'
 import type { QueryParameters } from './query-parameters.ts'
 import { isRetryableStatus } from './retry-loop.ts'
 import { type Call, queryErrorOf, queryPathOf, readRefusal, schemaErrorCodes } from './send-and-wait.ts'
-import type { Fetch, Reply } from './single-request.ts'
+import type { SharedStreams } from './shared-streams.ts'
+import type { Reply } from './single-request.ts'
 import { readStream, type StreamEnd, type WatchResult } from './watch-stream.ts'
 
 export interface WatchRequest {
@@ -20,10 +24,18 @@ export interface WatchRequest {
   readonly parameters: QueryParameters
   readonly timeoutMs: number
   readonly nodes: NodeSelector
-  readonly fetch: Fetch
+  readonly shared: SharedStreams
+  readonly signal: AbortSignal | undefined
+  readonly whileHidden: boolean
   /** Resolves the headers for one attempt. */
   readonly prepareCall: (signal: AbortSignal) => Promise<Call>
   readonly onError: ((error: ClientError) => void) | undefined
+}
+
+interface LoopListener {
+  onResult(result: WatchResult): void
+  /** Receives each error after which the loop reconnects. */
+  onError(error: ClientError): void
 }
 
 const backoffMsMin = 250
@@ -35,25 +47,28 @@ const failoverShare = 0.1
 const attemptMsMin = 2_000
 /** The longest timeout of an attempt, unless `timeoutMs` is longer. */
 const attemptMsMax = 20_000
+/** After this many shared streams in a row have broken without a result, the next attempt has a stream of its own. */
+const sharedFailuresMax = 2
 
 export class WatchLoop {
   /** The newest result. Null until the first result arrives. */
-  newest: WatchResult | null = null
+  #newest: WatchResult | null
   readonly #request: WatchRequest
   readonly #signal: AbortSignal
-  readonly #onResult: () => void
-  #lastError: ClientError | null = null
+  readonly #listener: LoopListener
   /** The error with which the schema refused the exact input. The input is then sent as strings, as in `sendQuery`. */
   #schemaError: ClientError | null = null
   /** The nodes that this round has used. */
   #used: Node[] = []
   #rounds = 0
   #timeouts = 0
+  #sharedFailures = 0
 
-  constructor(request: WatchRequest, signal: AbortSignal, onResult: () => void) {
+  constructor(request: WatchRequest, signal: AbortSignal, newest: WatchResult | null, listener: LoopListener) {
     this.#request = request
     this.#signal = signal
-    this.#onResult = onResult
+    this.#newest = newest
+    this.#listener = listener
   }
 
   /** Resolves when the signal aborts. Rejects after a permanent error. */
@@ -67,6 +82,10 @@ export class WatchLoop {
       let node = await nodes.acquire(Number.POSITIVE_INFINITY, signal)
       while (node !== null) {
         const end = await this.#attempt(node)
+        if (end?.isDeclined === true) {
+          node = await nodes.acquire(Number.POSITIVE_INFINITY, signal)
+          continue
+        }
         retryMs = Math.min(end?.retryAfterMs ?? retryMs, retryMsMax)
         if (end === null || end.isPoll === true || this.#used.length === nodes.count) break
         await pause(delayMs() * failoverShare, signal)
@@ -76,18 +95,6 @@ export class WatchLoop {
       await pause(delayMs(), signal)
       this.#rounds += 1
     }
-  }
-
-  /** Returns the error that explains why no result has arrived. */
-  timeoutError(): ClientError {
-    const { name, timeoutMs } = this.#request
-    return (
-      this.#lastError ??
-      new ClientError(
-        'node-unreachable',
-        `${name}: no result arrived within ${timeoutMs} ms. A node may be down or slow, or a proxy or fetch may buffer the stream.`,
-      )
-    )
   }
 
   /** Returns null if no request was sent, or if the signal has aborted. */
@@ -100,36 +107,49 @@ export class WatchLoop {
     } catch (cause) {
       nodes.recordAbandoned(node, 0)
       if (this.#signal.aborted) return null
-      if (this.newest === null) throw cause
+      if (this.#newest === null) throw cause
       // The outage that broke the stream may also prevent the refresh of a token.
-      this.#report(new ClientError('option-invalid', `${name}: the headers function failed: ${errorMessage(cause)}`, { cause }))
+      this.#listener.onError(new ClientError('option-invalid', `${name}: the headers function failed: ${errorMessage(cause)}`, { cause }))
       return null
     }
     const end = await this.#read(node, call)
     if (this.#signal.aborted) return null
-    this.#throwOrReport(call, end)
+    if (end.isDeclined !== true) this.#throwOrReport(call, end)
     return end
   }
 
   async #read(node: Node, call: Call): Promise<StreamEnd> {
-    const { name, nodes, fetch, parameters, timeoutMs } = this.#request
+    const { name, nodes, shared, parameters, timeoutMs } = this.#request
     const path = queryPathOf(name, (this.#schemaError === null ? null : parameters.asText) ?? parameters.exact)
     const longestMs = Math.max(timeoutMs, attemptMsMax)
     const limitMs = nodes.count === 1 ? longestMs : Math.min(longestMs, Math.min(attemptMsMin, timeoutMs / 2) * 2 ** this.#timeouts)
     const sentAt = performance.now()
-    const before = this.newest
-    const end = await readStream(fetch, node.url, path, { ...call, timeoutMs: limitMs }, (result) => {
-      if (this.newest === before) nodes.recordSuccess(node, performance.now() - sentAt)
-      this.newest = result
-      this.#onResult()
-    })
-    if (this.newest !== before) {
+    const attempt = { ...call, timeoutMs: limitMs }
+    let hasResult = false
+    const onResult = (result: WatchResult): void => {
+      if (!hasResult) nodes.recordSuccess(node, performance.now() - sentAt)
+      hasResult = true
+      this.#newest = result
+      if (!this.#signal.aborted) this.#listener.onResult(result)
+    }
+    const isShared = this.#sharedFailures < sharedFailuresMax
+    const end = await (isShared
+      ? shared.read(node.url, path, attempt, this.#newest, onResult)
+      : readStream(shared.fetch, node.url, path, attempt, onResult))
+    if (hasResult || !isShared) this.#sharedFailures = 0
+    else if (end.isDeclined === true) this.#sharedFailures = sharedFailuresMax
+    else if (end.isBroken === true) this.#sharedFailures += 1
+    if (hasResult) {
       this.#used = [node]
       this.#rounds = 0
       this.#timeouts = 0
       return end
     }
-    this.#used.push(node)
+    if (end.isDeclined === true) {
+      nodes.recordAbandoned(node, 0)
+      return end
+    }
+    if (!this.#used.includes(node)) this.#used.push(node)
     if (end.timedOut === true) this.#timeouts += 1
     if (this.#signal.aborted || (end.timedOut === true && !node.isProbing)) nodes.recordAbandoned(node, performance.now() - sentAt)
     else if (end.status === 0 || (end.status >= 500 && problemOf(end) === null)) nodes.recordFailure(node, end)
@@ -141,19 +161,12 @@ export class WatchLoop {
     const { exact, asText } = this.#request.parameters
     const error = isInstance(end.error, ClientError) ? end.error : queryErrorOf(call, exact, end)
     // Once the query has worked, any error of a node may pass.
-    const mayPass = isRetryableStatus(end.status) || (this.newest !== null && end.status >= 500)
-    const isRefused = !mayPass && readRefusal(end) === 'refused'
+    const mayPass = isRetryableStatus(end.status) || (this.#newest !== null && end.status >= 500)
+    const isRefused = !mayPass && isFromHeadrace(end) && readRefusal(end) === 'refused'
     if (isRefused && asText !== null && schemaErrorCodes.has(error.code)) {
       if (this.#schemaError !== null) throw this.#schemaError
       this.#schemaError = error
-      this.#lastError = error
-    } else if (isRefused || error.code === 'url-redirected' || error.code === 'option-invalid') throw error
-    else this.#report(error)
-  }
-
-  #report(error: ClientError): void {
-    const { onError } = this.#request
-    this.#lastError = error
-    onError?.(error)
+    } else if (isRefused || (error === end.error && error.code === 'option-invalid')) throw error
+    else this.#listener.onError(error)
   }
 }

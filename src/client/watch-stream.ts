@@ -1,14 +1,14 @@
 /**
- * Reads one event stream of a watched query, and reports why the stream ended.
+ * Reads one event stream of watched queries, and reports why the stream ended.
  *
  * The request has no `Last-Event-ID`. That header needs a CORS preflight, so a server that does not allow the header
- * would serve the first stream and fail every reconnect. Every stream therefore starts with a result.
+ * would serve the first stream and fail every reconnect. The stream of a single query therefore starts with a result.
  */
 import { ioTimeout } from '../std/async/io-timeout.ts'
 import { isInstance } from '../std/errors/thrown-values.ts'
 import { Deadline } from './deadline.ts'
 import { ClientError } from './error.ts'
-import { EventStreamParser } from './event-stream.ts'
+import { EventStreamParser, type StreamEvent } from './event-stream.ts'
 import { mergeHeaders } from './header-fields.ts'
 import { originOf } from './redirect.ts'
 import { readerOf, replyBytesMax } from './response-body.ts'
@@ -18,11 +18,24 @@ import { type Fetch, type FetchReply, type Reply, readReply } from './single-req
 export interface WatchResult {
   readonly text: string
   readonly value: unknown
+  readonly digest: string | undefined
 }
+
+export const resultOf = ({ data, id }: StreamEvent): WatchResult => ({ text: data, value: JSON.parse(data), digest: id })
 
 export interface StreamEnd extends Reply {
   /** True if the client closed a working stream, because the page needs the connection for other requests. */
   readonly isPoll?: boolean
+  /** True if a shared stream has not accepted the watch. The next attempt can follow at once. */
+  readonly isDeclined?: boolean
+  /** True if a shared stream has failed without a problem document. */
+  readonly isBroken?: boolean
+}
+
+interface OpenStream {
+  ended(how: Partial<StreamEnd>): StreamEnd
+  /** Returns false if the stream would occupy one of the last connections of a browser. */
+  mayStayOpen(): boolean
 }
 
 /** The default of a node. It applies if CORS hides the `headrace-heartbeat-ms` header. */
@@ -36,15 +49,40 @@ const pageStreamsMax = 4
 const pageStreams = new Map<Deadline, string>()
 
 /**
- * Calls `onResult` for each result, until the stream ends or the call's signal aborts. The call's timeout limits the
- * wait for the response head. A `problem` event is returned as the text of a reply. Never rejects.
+ * Reads the stream of one query, and calls `onResult` for each result. A `problem` event is returned as the text of a
+ * reply. With `onTicket`, the request asks for a ticket in place of the results.
  */
-export async function readStream(
+export function readStream(
   fetch: Fetch,
   url: string,
   path: string,
   call: Call,
   onResult: (result: WatchResult) => void,
+  onTicket?: (ticket: string) => void,
+): Promise<StreamEnd> {
+  const onEvents = (events: readonly StreamEvent[], { ended, mayStayOpen }: OpenStream): StreamEnd | undefined => {
+    const [result, problem, ticket] = ['message', 'problem', 'ticket'].map((name) => events.filter(({ type }) => type === name).pop())
+    if (ticket !== undefined) onTicket?.(ticket.data)
+    if (result !== undefined) onResult(resultOf(result))
+    if (problem !== undefined) return ended({ status: 200, text: problem.data })
+    if (result === undefined || mayStayOpen()) return undefined
+    const message = `${call.name}: The page has ${pageStreamsMax} HTTP/1 streams, so this watch polls. Use HTTP/2. (${url})`
+    return ended({ status: 200, error: new ClientError('streams-full', message, { status: 200 }), isPoll: true })
+  }
+  return readEvents(fetch, url, path, call, onEvents, onTicket === undefined ? '' : '; ticket=1')
+}
+
+/**
+ * Calls `onEvents` until it returns an end, the stream ends, or the call's signal aborts. The call's timeout limits the
+ * wait for the response head. Never rejects.
+ */
+export async function readEvents(
+  fetch: Fetch,
+  url: string,
+  path: string,
+  call: Call,
+  onEvents: (events: readonly StreamEvent[], stream: OpenStream) => StreamEnd | undefined,
+  acceptParameters = '',
 ): Promise<StreamEnd> {
   const connection = new Deadline(Number.POSITIVE_INFINITY, call.signal)
   let parser: EventStreamParser | undefined
@@ -60,7 +98,7 @@ export async function readStream(
   const failed = (code: ClientError['code'], reason: string): StreamEnd =>
     ended({ status: 200, error: new ClientError(code, `${call.name}: ${reason} (${url})`, { status: 200 }) })
   try {
-    const headers = mergeHeaders(call.headers, { accept: 'text/event-stream' })
+    const headers = mergeHeaders(call.headers, { accept: `text/event-stream${acceptParameters}` })
     const response = await connection.race(fetch(url + path, { method: 'GET', headers, body: null, signal: connection.signal }))
     if (isOfType(response, 'application/json'))
       return failed(
@@ -71,23 +109,16 @@ export async function readStream(
     reader = typeof TextDecoder === 'function' ? readerOf(response.body) : null
     if (reader === null) return failed('option-invalid', 'watch needs TextDecoder, and a fetch that streams the body of a response.')
     parser = new EventStreamParser()
-    const mayStayOpen = reserveConnection(connection, response)
+    const stream = { ended, mayStayOpen: () => pageStreams.has(connection) || reserveConnection(connection, response) }
     const silentMsMax = 2 * heartbeatMsOf(response) + silenceMarginMs
     while (parser.bufferedLength <= replyBytesMax) {
       cancelTimer()
       cancelTimer = abortAfter(silentMsMax)
       const { value: chunk } = await connection.race(reader.read())
+      if (connection.signal.aborted) throw connection.signal.reason
       if (chunk === undefined) return failed('node-unreachable', 'The stream has ended.')
-      const events = parser.push(chunk)
-      const text = events.filter(({ type }) => type === 'message').pop()?.data
-      if (text !== undefined) onResult({ text, value: JSON.parse(text) })
-      const problem = events.find(({ type }) => type === 'problem')
-      if (problem !== undefined) return ended({ status: 200, text: problem.data })
-      if (text !== undefined && !mayStayOpen)
-        return {
-          ...failed('streams-full', `The page has ${pageStreamsMax} HTTP/1 streams, so this watch polls. Use HTTP/2.`),
-          isPoll: true,
-        }
+      const end = onEvents(parser.push(chunk), stream)
+      if (end !== undefined) return end
     }
     return failed('answer-unreadable', `A result has more than ${replyBytesMax} bytes.`)
   } catch (error) {
@@ -111,7 +142,6 @@ function heartbeatMsOf({ headers }: FetchReply): number {
   return ms > 0 ? Math.min(ms, heartbeatMsMax) : heartbeatMsDefault
 }
 
-/** Returns false if the stream would occupy one of the last connections of a browser. */
 function reserveConnection(connection: Deadline, { url = '', headers }: FetchReply): boolean {
   // Browsers use HTTP/2 only with TLS, and HTTP/2 has no Connection header.
   const isHttp1 = url.startsWith('http:') || headers.get('connection') !== null

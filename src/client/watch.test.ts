@@ -12,6 +12,7 @@ import {
   type FetchInit,
   type FetchReply,
   type WatchOptions,
+  type WatchSnapshot,
   watch,
 } from './index.ts'
 
@@ -39,6 +40,7 @@ const plain =
 const refused: Respond = () => Promise.reject(new Error('ECONNREFUSED'))
 const hangs: Respond = () => new Promise(() => {})
 const result = (value: unknown): string => `data: ${JSON.stringify(value)}\n\n`
+const problem = (code: string, fields = {}): string => JSON.stringify({ type: `urn:headrace:error:${code}`, code, ...fields })
 const stopping = 'retry: 3000\nevent: problem\ndata: {"code":"stopping"}\n\n'
 
 /** Starts a watch. Each request gets the next response of the script, and the last response repeats. */
@@ -116,9 +118,8 @@ describe('the loop', () => {
   })
 
   test.each<[string, Respond]>([
-    ['caller-unknown', plain(401, '{"code":"caller-unknown"}')],
-    ['refused', plain(403, '<html>')],
-    ['url-redirected', plain(302, '', { location: '/login' })],
+    ['caller-unknown', plain(401, problem('caller-unknown'))],
+    ['query-rejected', plain(422, problem('query-rejected'))],
     ['option-invalid', plain(200, '', { 'content-type': 'text/event-stream' })],
   ])('throws %s without a retry', async (code, respond) => {
     expect(await start([respond]).next()).toMatchObject({ name: 'ClientError', code })
@@ -134,7 +135,7 @@ describe('the loop', () => {
 
 describe('a watch reconnects', () => {
   test('after any error of a node, once the query has worked', async () => {
-    const failed = plain(500, '{"code":"engine-refused"}')
+    const failed = plain(500, problem('engine-refused'))
     expect(await start([failed]).next()).toMatchObject({ code: 'engine-refused' })
     const { next } = start([stream(result(1) + stopping), failed, stream(result(2))])
     expect([await next(), await next(10_000)]).toEqual([1, 2])
@@ -142,7 +143,10 @@ describe('a watch reconnects', () => {
 
   test.each<[string, Respond]>([
     ['ECONNREFUSED', refused],
-    ...[500, 502, 503, 504].map((status): [string, Respond] => [`responded ${status}`, plain(status)]),
+    ...[200, 400, 401, 403, 404, 500, 502, 503, 504].map((status): [string, Respond] => [`responded ${status}`, plain(status, '<html>')]),
+    ['redirects', plain(302, '', { location: '/login' })],
+    ['no-route', plain(404, '{"type":"about:blank","code":"no-route"}')],
+    ['option-invalid', plain(500, '{"code":"option-invalid"}')],
     ['Upgrade the node', plain(200, '7', { 'content-type': 'application/json; charset=utf-8' })],
     ['cannot be read', stream('data: {\n\n')],
     ['The stream has ended', (body) => stream('data: 7')(body).finally(() => body.end())],
@@ -191,7 +195,7 @@ describe('a watch reconnects', () => {
       { headers },
     )
     expect([await next(), await next(4_000)]).toEqual([1, 2])
-    expect(requests[1]?.headers).toEqual({ a: '3', B: '3', accept: 'text/event-stream' })
+    expect(requests[1]?.headers).toEqual({ a: '3', B: '3', accept: 'text/event-stream; ticket=1' })
     expect(errors).toMatchObject([{ code: 'stopping' }, { cause: new Error('offline') }])
   })
 
@@ -211,9 +215,160 @@ describe('a watch reconnects', () => {
   })
 
   test('once with the input as strings if the schema refuses the input', async () => {
-    const { next, requests } = start(['first', 'second'].map((detail) => plain(400, JSON.stringify({ code: 'input-invalid', detail }))))
+    const { next, requests } = start(['first', 'second'].map((detail) => plain(400, problem('input-invalid', { detail }))))
     expect(await next(250)).toMatchObject({ problem: { detail: 'first' } })
     expect(requests[1]?.url).toBe(`${url}/queries/seat.map?row=1`)
+  })
+})
+
+describe('the store', () => {
+  test('connects only while it has a listener, and only once if React subscribes twice', async () => {
+    const { results, requests } = start([stream(result([1]))])
+    const { subscribe, getSnapshot, getServerSnapshot } = results
+    await advance(100)
+    expect([getSnapshot() === getServerSnapshot(), requests, vi.getTimerCount()]).toEqual([true, [], 0])
+    subscribe(() => {})()
+    const listener = vi.fn()
+    const unsubscribe = subscribe(listener)
+    await advance()
+    expect([getSnapshot(), requests.length, listener.mock.calls.length]).toEqual([{ status: 'live', result: [1] }, 1, 1])
+    expect(getServerSnapshot()).toEqual({ status: 'connecting' })
+    unsubscribe()
+    await advance()
+    expect([getSnapshot().status, requests[0]?.signal?.aborted, vi.getTimerCount()]).toEqual(['connecting', true, 0])
+  })
+
+  test('shows why it retries, has no timeout, keeps an unchanged result, and ends with a refusal', async () => {
+    const interrupted = stream(result([1]) + stopping)
+    const { results } = start([plain(404), interrupted, interrupted, plain(401, problem('caller-unknown'))], { timeoutMs: 1 })
+    const seen: WatchSnapshot<unknown>[] = []
+    afterTest(results.subscribe(() => seen.push(results.getSnapshot())))
+    await advance(10_000)
+    const states = seen.map(({ status, error }) => `${status} ${(error as ClientError | undefined)?.code ?? ''}`.trim())
+    expect(states.join()).toBe('connecting refused,live,connecting stopping,live,connecting stopping,ended caller-unknown')
+    expect(new Set(seen.slice(1).map(({ result }) => result)).size).toBe(1)
+  })
+})
+
+describe('a watch in a page', () => {
+  function stubPage(visibilityState: string) {
+    const document = Object.assign(new EventTarget(), { visibilityState })
+    const window = new EventTarget()
+    vi.stubGlobal('document', document)
+    for (const name of ['addEventListener', 'removeEventListener'] as const) vi.stubGlobal(name, window[name].bind(window))
+    afterTest(() => vi.unstubAllGlobals())
+    return (type: string): void => {
+      if (type === 'hidden' || type === 'visible') document.visibilityState = type
+      ;(type.startsWith('page') ? window : document).dispatchEvent(new Event(type === document.visibilityState ? 'visibilitychange' : type))
+    }
+  }
+
+  test.each([
+    ['hidden', 'visible'],
+    ['pagehide', 'pageshow'],
+    ['freeze', 'resume'],
+  ])('gives up its connection at once on %s, and continues on %s', async (leave, enter) => {
+    const dispatch = stubPage('visible')
+    const { next, requests, errors } = start([stream(result(1)), stream(result(2))])
+    await next()
+    dispatch(leave)
+    expect(requests[0]?.signal?.aborted).toBe(true)
+    await advance(100_000)
+    dispatch(enter)
+    expect([await next(), requests.length, errors]).toEqual([2, 2, []])
+  })
+
+  test('does not time out while the page is hidden, and stays connected with whileHidden', async () => {
+    const dispatch = stubPage('hidden')
+    const [paused, connected] = [start([stream(result(1))]), start([stream(result(1))], { whileHidden: true })]
+    const first = paused.results.next()
+    expect([await connected.next(30_500), paused.requests]).toEqual([1, []])
+    dispatch('visible')
+    expect((await first).value).toBe(1)
+  })
+})
+
+describe('watches with tickets', () => {
+  const ticket: Respond = (body) => stream('event: ticket\ndata: T\n\n')(body).finally(() => body.end())
+  const answer = (number: number, value: number): string => `event: result ${number}\nid: D${value}\n${result(value)}`
+
+  /** The node issues tickets, and responds to each shared stream with `shared`. */
+  function startClient(shared: Respond = stream('')) {
+    const streams: { list: string; signal: AbortSignal | null; body: PassThrough }[] = []
+    const fetch: Fetch = (url, { headers, signal }) => {
+      const [body, list] = [new PassThrough(), url.split('_shared?')[1]]
+      if (list === undefined) return (headers['accept']?.includes('ticket') ? ticket : stream(result('own')))(body)
+      streams.push({ list: decodeURIComponent(list), signal, body })
+      return shared(body)
+    }
+    const client = createClient({ urls: url, fetch })
+    return {
+      streams,
+      open: () => streams.filter(({ signal }) => !signal?.aborted).map(({ list }) => list),
+      add(n: string, options?: WatchOptions) {
+        const { subscribe, getSnapshot } = watch(client.query.a, { n }, options)
+        const stop = subscribe(() => {})
+        afterTest(stop)
+        return { stop, getSnapshot }
+      },
+      async send(text: string) {
+        streams.at(-1)?.body.write(text)
+        await advance(100)
+      },
+    }
+  }
+
+  test('share one stream, which names the results that they have when it is opened again', async () => {
+    const { add, send, streams, open } = startClient()
+    const [x, y, equal] = [add('x'), add('y'), add('y')]
+    await advance(10)
+    expect(streams.map(({ list }) => list)).toEqual(['0=T,,a?n=x&1=T,,a?n=y'])
+    await send(answer(0, 1) + answer(1, 2))
+    expect([x, y, equal].map(({ getSnapshot }) => getSnapshot().result)).toEqual([1, 2, 2])
+    const before = y.getSnapshot()
+    equal.stop()
+    await advance(100)
+    x.stop()
+    await advance(10)
+    await send('event: unchanged 0\ndata:\n\n')
+    expect([open(), streams.length, y.getSnapshot() === before]).toEqual([['0=T,D2,a?n=y'], 2, true])
+    // A new watch must not get a result that may be older than a command which has just been acknowledged.
+    const late = add('y')
+    await advance(10)
+    expect([open(), late.getSnapshot().result]).toEqual([['0=T,,a?n=y'], undefined])
+    for (const { stop } of [y, late]) stop()
+    expect(open()).toEqual([])
+  })
+
+  test('use further streams for other headers, and beyond the limits of a stream', async () => {
+    const { add, open } = startClient()
+    for (let n = 0; n < 200; n++) add(`${n}`)
+    add('other', { headers: { authorization: 'bob' } })
+    const huge = add('x'.repeat(7_000))
+    await advance(10)
+    expect([open().length, open().join('&').split('&').length, huge.getSnapshot().result]).toEqual([4, 201, 'own'])
+  })
+
+  test('get a new ticket if theirs has expired, and retry alone after an error of their entry', async () => {
+    const { add, send, open } = startClient()
+    const [x, y] = [add('x'), add('y')]
+    await advance(10)
+    await send(`${answer(0, 1)}${answer(1, 2)}retry: 1000\nevent: problem 0\ndata: ${problem('query-failed', { status: 500 })}\n\n`)
+    expect([x.getSnapshot(), y.getSnapshot()]).toMatchObject([{ error: { code: 'query-failed' } }, { status: 'live' }])
+    await advance(1_000)
+    await send(`event: problem 0\ndata: ${problem('watch-outdated', { status: 409 })}\n\n${answer(1, 3)}`)
+    expect([open(), y.getSnapshot().status]).toEqual([['0=T,D3,a?n=x&1=T,D2,a?n=y'], 'live'])
+  })
+
+  test.each<[string, Respond, number]>([
+    ['an earlier release', plain(404, problem('query-unknown')), 1],
+    ['a proxy that forbids the URL', plain(403), 1],
+    ['a proxy without CORS headers for the URL', refused, 2],
+  ])('use streams of their own with %s', async (_what, shared, attempts) => {
+    const { add, streams } = startClient(shared)
+    const { getSnapshot } = add('x')
+    await advance(1_000)
+    expect([getSnapshot(), streams.length]).toEqual([{ status: 'live', result: 'own' }, attempts])
   })
 })
 

@@ -91,9 +91,10 @@ test('after a restart, a watch gets a change that it has missed, but nothing for
     const [gate, reconnected] = [deferred<void>(), deferred<void>()]
     let requests = 0
     const gated: typeof fetch = async (url, init) => {
-      if (++requests === 1) return fetch(url, init)
+      // The first two requests are those for the ticket and for the stream.
+      if (++requests <= 2) return fetch(url, init)
       await gate.promise
-      return fetch(url, init).finally(reconnected.resolve)
+      return fetch(url, init).finally(() => String(url).includes('_shared') && reconnected.resolve())
     }
     const reconnect = (): Promise<void> => {
       gate.resolve()
@@ -148,18 +149,22 @@ test('break and an oversized result close the connection', async () => {
 
 const missing = serverMissing('chromium')
 
-test.skipIf(missing !== null)(
-  `a page on another origin can send a command while it has eight watches${missing === null ? '' : ` (${missing})`}`,
-  async () => {
+test.skipIf(missing !== null).each([
+  ['a shared stream', '', 0],
+  ['streams of their own', '_shared', 4],
+])(
+  `a page on another origin can send a command while it has eight watches in %s${missing === null ? '' : ` (${missing})`}`,
+  async (_, forbidden, polling) => {
     const cors = {
       'access-control-allow-origin': '*',
       'access-control-allow-headers': 'authorization, content-type, idempotency-key, prefer',
     }
     const { server } = await startBoard({
       register(fastify) {
-        fastify.addHook('onRequest', async ({ method }, reply) => {
+        fastify.addHook('onRequest', async ({ method, url }, reply) => {
           reply.headers(cors)
           if (method === 'OPTIONS') await reply.code(204).send()
+          else if (url.startsWith(`/queries/${forbidden}?`)) await reply.code(403).send()
         })
       },
     })
@@ -187,7 +192,7 @@ test.skipIf(missing !== null)(
     await page.evaluate("client.set('B')")
     await expect.poll(() => page.evaluate('seen'), eventually).toEqual(new Array(8).fill('AB'))
     const errors = await page.evaluate<{ index: number; code: string }[]>('errors')
-    expect(new Set(errors.map(({ code }) => code))).toEqual(new Set(['streams-full']))
-    expect(new Set(errors.map(({ index }) => index)).size).toBe(4)
+    expect(new Set(errors.map(({ code }) => code))).toEqual(new Set(polling === 0 ? [] : ['streams-full']))
+    expect(new Set(errors.map(({ index }) => index)).size).toBe(polling)
   },
 )

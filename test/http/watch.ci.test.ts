@@ -6,14 +6,16 @@ import { connect as connectHttp2 } from 'node:http2'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { PassThrough, Readable } from 'node:stream'
 import { fastify as createFastify, type FastifyInstance, type FastifyRequest } from 'fastify'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
+import { createClient, watch } from '../../src/client/index.ts'
 import { type CreateServerOptions, headrace, isAccessCheck } from '../../src/edge/index.ts'
 import { toServedApp } from '../../src/edge/server/app-adapter.ts'
+import { serveWithFastPath } from '../../src/edge/server/serve.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { afterTest, Gates, startForTest, temporaryFolder } from '../support/apps.ts'
 import { type ScoresOptions, scoresApp } from '../watch/scores.ts'
-import { openStream } from '../watch/streams.ts'
+import { openShared, openStream, ticketFor } from '../watch/streams.ts'
 import { call, post } from './fixture.ts'
 import { serve } from './path-selection.ts'
 
@@ -284,4 +286,89 @@ test('a stream inside Fastify works over HTTP/2, and has the headers that hooks 
   await add('a')
   await poll(() => text).toContain('"points":1')
   expect(new Set(hosts).size).toBe(1)
+})
+
+describe('a shared stream', () => {
+  test.each([
+    ['Fastify', serve],
+    ['the fast path', serveWithFastPath],
+  ])('carries the watches of a client through %s, and a refusal ends only its watch', async (_, serveApp) => {
+    const { app, add, loads } = scoresApp({ dataDir: temporaryFolder() })
+    const server = await serveApp(app, { port: 0, logLevel: 'silent' })
+    afterTest(() => server.close())
+    const streams: { url: string; signal: AbortSignal | null }[] = []
+    const client = createClient({
+      urls: server.url,
+      fetch: (url, init) => {
+        if (!init.headers['accept']?.includes('ticket')) streams.push({ url, signal: init.signal })
+        return fetch(url, init)
+      },
+    })
+    const open = () => streams.filter(({ signal }) => !signal?.aborted).map(({ url }) => url.match(/score\.get/g)?.length)
+    const watches = ['a', 'a', 'b &é', 'c', 'refused'].map((name) => watch(client.query.score.get, { name }))
+    const stops = watches.map(({ subscribe }) => subscribe(() => {}))
+    for (const stop of stops) afterTest(stop)
+    const seen = () => watches.map(({ getSnapshot }) => getSnapshot().result?.points ?? getSnapshot().status)
+    await poll(seen).toEqual([0, 0, 0, 0, 'ended'])
+    expect(watches[4]?.getSnapshot().error).toMatchObject({ status: 422, problem: { reason: 'unlisted' } })
+    stops[3]?.()
+    await poll(open).toEqual([2])
+    await Promise.all([add('a'), add('b &é', 2)])
+    await poll(seen).toEqual([1, 1, 2, 0, 'ended'])
+    expect(loads.filter((name) => name === 'a')).toHaveLength(2)
+  })
+
+  test("admits an entry only with its caller's ticket, and only while the hooks pass its own URL", async () => {
+    const forbidden = new Set<string>()
+    const identify = {
+      headers: ['authorization'],
+      check: ({ headers }: { headers: object }) => ({ tenant: Object.values(headers).join() }),
+    }
+    const { app, add } = scoresApp({ dataDir: temporaryFolder(), watchIdentityMs: 200, identify })
+    const fastify = createFastify()
+    fastify.addHook('preHandler', async ({ url, params }, reply) => {
+      if (forbidden.has(`${(params as { name: string }).name} ${url}`)) await reply.code(403).send()
+    })
+    await fastify.register(headrace, { app: await startForTest(app), prefix: '/hr' })
+    afterTest(() => fastify.close())
+    const url = `${await fastify.listen({ host: '127.0.0.1', port: 0 })}/hr`
+    const [ann, bob] = [{ authorization: 'ann' }, { authorization: 'bob' }]
+    const [a, b, ofBob] = await Promise.all([ticketFor(url, 'a', ann), ticketFor(url, 'b', ann), ticketFor(url, 'a', bob)])
+    const now = vi.spyOn(Date, 'now').mockReturnValue(Date.now() - 601_000)
+    const expired = await ticketFor(url, 'a', ann).finally(() => now.mockRestore())
+    const forbid = (name: string) => forbidden.add(`score.get /hr/queries/score.get?name=${name}`)
+    forbid('b')
+    const entries = [a, b, { ...a, name: 'c' }, ofBob, expired, { ...a, ticket: 'x' }]
+    const stream = await openShared(url, entries, ann)
+    await poll(() => stream.entries).toEqual([[0], ['caller-refused'], ...new Array(4).fill(['watch-outdated'])])
+
+    const again = await openShared(url, [{ ...a, digest: stream.digests[0] }], ann)
+    await poll(() => again.entries).toEqual([['unchanged']])
+    await add('a')
+    await poll(() => again.entries).toEqual([['unchanged', 1]])
+    forbid('a')
+    await poll(() => [again.entries, again.response.complete]).toEqual([[['unchanged', 1, 'caller-refused']], true])
+    for (const list of ['', '0=T,,..%2Fmetrics', Array.from({ length: 101 }, (_, number) => `${number}=T,,a`).join('&')])
+      expect((await call(`${url}/queries/_shared?${list}`, { headers })).json).toMatchObject({ code: 'parameter-invalid' })
+  })
+
+  test('takes a slot for each entry, and queues nothing for a slow reader', async () => {
+    const padding = 1_000_000
+    const { url, add, metric, server } = await served({ padding }, { watchersMax: 2 })
+    const tickets = await Promise.all(['hot', 'cold', 'surplus'].map((name) => ticketFor(url, name)))
+    const connected = once(server.fastify.server, 'connection') as Promise<[Socket]>
+    const { entries, response } = await openShared(url, tickets)
+    await poll(() => entries).toEqual([[0], [0], ['streams-full']])
+    const [socket] = await connected
+    response.pause()
+    while (socket.writableLength === 0) await add('hot')
+    for (const name of ['hot', 'hot', 'cold']) await add(name)
+    await poll(() => metric('headrace_watchers')).toBe(2)
+    expect(socket.writableLength).toBeLessThan(1.1 * padding)
+    response.resume()
+    const { points } = (await call(`${url}/queries/score.get?name=hot`)).json as { points: number }
+    await poll(() => entries.map((each) => each.at(-1))).toEqual([points, 1, 'streams-full'])
+    response.destroy()
+    await poll(() => metric('headrace_watchers')).toBe(0)
+  })
 })

@@ -20,7 +20,7 @@ import { guardedApp } from './guarded.ts'
 import { expectGuarded, expectHidden } from './guarded-checks.ts'
 import { watchFaults } from './planted.ts'
 import { type ScoresOptions, schema, scoresApp } from './scores.ts'
-import { faultsOf, openStream, type TestStream } from './streams.ts'
+import { faultsOf, openShared, openStream, type TestStream, ticketFor } from './streams.ts'
 
 const appFile = fileURLToPath(new URL('scores-node.ts', import.meta.url))
 const guardedFile = fileURLToPath(new URL('guarded-node.ts', import.meta.url))
@@ -142,6 +142,14 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${m
       const [onFirst, onSecond] = [await watchAll(first), await watchAll(second)]
       // A partition may still be moving to the second node, and a new owner loads each key once more.
       await expect.poll(() => loadsOfOneChange(second, [...onFirst, ...onSecond], loadCount)).toBe(names.length)
+      const ticketsOfFirst = () => Promise.all(names.map((name) => ticketFor(first.url, name)))
+      const sharedOnSecond = async () => {
+        const { entries, response } = await openShared(second.url, await ticketsOfFirst())
+        await expect.poll(() => entries.flat().length).toBe(names.length)
+        response.destroy()
+        return entries.flat().map((event) => typeof event)
+      }
+      await expect.poll(sharedOnSecond).toEqual(names.map(() => 'number'))
       const pids = treeOf(first.child.pid as number)
       const send = (name: NodeJS.Signals) => pids.map((pid) => signalIfRunning(pid, name))
       afterTest(() => send('SIGCONT'))

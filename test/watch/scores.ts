@@ -1,5 +1,5 @@
 /** An app for the tests of live queries. It keeps a score for each name, and lets a test observe and delay its loads. */
-import { type AppOptions, accept, command, defineApp, type IdentifyOptions, query, table } from 'headrace'
+import { type AppOptions, accept, command, defineApp, type IdentifyOptions, query, reject, table } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
@@ -60,6 +60,7 @@ export function scoresApp({
     tables,
     timeoutMs: 30_000,
     async load({ name }, { scores }) {
+      if (name === 'refused') return reject('unlisted')
       loads.push(name)
       const points = (await scores.get(name))?.points ?? 0
       await afterRead?.(name, points)

@@ -1,5 +1,6 @@
 /** Reads live queries of `scores.ts` over HTTP, and checks what the watchers have received. */
 import { get, type IncomingMessage } from 'node:http'
+import { EventStreamParser } from '../../src/client/event-stream.ts'
 import { afterTest } from '../support/apps.ts'
 
 export interface TestStream {
@@ -41,6 +42,37 @@ export async function openStream(url: string, name: string, headers: Record<stri
     stream.isClosed = true
   })
   return stream
+}
+
+interface SharedEntry {
+  readonly name: string
+  readonly ticket: string
+  readonly digest?: string | undefined
+}
+
+export async function ticketFor(url: string, name: string, headers: Record<string, string> = {}): Promise<SharedEntry> {
+  const response = await fetch(`${url}/queries/score.get?name=${name}`, { headers: { accept: 'text/event-stream; ticket=1', ...headers } })
+  return { name, ticket: /^event: ticket\ndata: (.+)/.exec(await response.text())?.[1] ?? 'none' }
+}
+
+/** Opens a shared stream. For each entry, `entries` lists the points, 'unchanged', and the code of the problem. */
+export async function openShared(url: string, list: readonly SharedEntry[], headers: Record<string, string> = {}) {
+  const search = list.map(({ name, ticket, digest = '' }, number) => `${number}=${ticket},${digest},score.get%3Fname%3D${name}`).join('&')
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    const options = { agent: false, headers: { accept: 'text/event-stream', connection: 'keep-alive', ...headers } }
+    get(`${url}/queries/_shared?${search}`, options, resolve).on('error', reject)
+  })
+  afterTest(() => response.destroy())
+  const [entries, digests, parser] = [list.map((): unknown[] => []), [] as (string | undefined)[], new EventStreamParser()]
+  response.on('error', () => {})
+  response.on('data', (chunk: Buffer) => {
+    for (const { type, data, id } of parser.push(chunk)) {
+      const [kind, number] = type.split(' ')
+      entries[Number(number)]?.push(kind === 'unchanged' ? kind : JSON.parse(data)[kind === 'result' ? 'points' : 'code'])
+      digests[Number(number)] = id
+    }
+  })
+  return { response, entries, digests }
 }
 
 /**

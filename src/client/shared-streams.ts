@@ -1,0 +1,183 @@
+/**
+ * Carries the watches of one client in as few streams as possible. A member is a watch that has a ticket for its query
+ * (see `watch/ticket.ts`). Members with the same headers share a stream, and members with the same URL share an entry.
+ *
+ * A node keeps no session, so a stream is opened again with the whole list when its members change. A new member
+ * therefore never gets a result that is older than the member. If an entry or the stream ends, the member's own loop
+ * decides what happens next.
+ */
+import { problemOf } from './problem-document.ts'
+import { isRetryableStatus } from './retry-loop.ts'
+import type { Call } from './send-and-wait.ts'
+import type { Fetch } from './single-request.ts'
+import { readEvents, readStream, resultOf, type StreamEnd, type WatchResult } from './watch-stream.ts'
+
+/** A node's limit on the entries of a stream. */
+const entriesMax = 100
+/** The limit on the list in a stream's URL, in bytes. Many proxies allow 8 KiB for the whole URL. */
+const listBytesMax = 7_000
+/** The bytes of an entry beside its query: the number, the ticket and the digest. */
+const entryBytes = 62
+/** Changes within this time share one request, in milliseconds. */
+const coalesceMs = 10
+/** The longest time that a change waits for further tickets, and for the first results of the open stream. In milliseconds. */
+const settleMsMax = 500
+
+interface Member {
+  /** The end of the query's URL, escaped. */
+  readonly target: string
+  readonly ticket: string
+  readonly url: string
+  readonly call: Call
+  newest: WatchResult | null
+  /** False until the open stream has named the member's result. */
+  isAnswered: boolean
+  readonly onResult: (result: WatchResult) => void
+  readonly end: (end: StreamEnd) => void
+}
+
+export class SharedStreams {
+  readonly fetch: Fetch
+  readonly streams = new Set<SharedStream>()
+  /** The number of requests for a ticket that are in flight. */
+  awaitedTickets = 0
+
+  constructor(fetch: Fetch) {
+    this.fetch = fetch
+  }
+
+  /**
+   * Like `readStream`, but requests a ticket, and then reads from a shared stream. A node of an earlier release sends
+   * results in place of the ticket. `newest` is the result that the watch already has.
+   */
+  async read(url: string, path: string, call: Call, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
+    const target = encodeURIComponent(path.slice('/queries/'.length))
+    if (target.length + entryBytes > listBytesMax) return readStream(this.fetch, url, path, call, onResult)
+    let ticket: string | undefined
+    let isAwaited = true
+    const stopAwaiting = (): void => {
+      if (isAwaited) this.awaitedTickets -= 1
+      isAwaited = false
+    }
+    this.awaitedTickets += 1
+    const onOwnResult = (result: WatchResult): void => {
+      stopAwaiting()
+      onResult(result)
+    }
+    const end = await readStream(this.fetch, url, path, call, onOwnResult, (text) => (ticket = text))
+    stopAwaiting()
+    if (ticket === undefined || call.signal?.aborted === true) return end
+    const headers = JSON.stringify(Object.entries(call.headers).sort())
+    const stream = [...this.streams].find((each) => each.headers === headers && each.hasRoomFor(target)) ?? new SharedStream(this, headers)
+    const fields = { target, ticket, url, call, newest, isAnswered: false, onResult }
+    return new Promise((resolve) => {
+      const leave = (): void => {
+        member.end(end)
+        if (!stream.has(target)) stream.reopenSoon()
+      }
+      const member: Member = {
+        ...fields,
+        end(end) {
+          call.signal?.removeEventListener('abort', leave)
+          stream.remove(member)
+          resolve(end)
+        },
+      }
+      call.signal?.addEventListener('abort', leave)
+      stream.add(member)
+    })
+  }
+}
+
+class SharedStream {
+  readonly headers: string
+  readonly #all: SharedStreams
+  /** The members by their target. */
+  readonly #entries = new Map<string, Set<Member>>()
+  /** The open request, and those members of each of its entries that have not ended. */
+  #open: { readonly controller: AbortController; readonly entries: readonly Set<Member>[] } | null = null
+  /** The member that has joined last. Its node has responded most recently, so the stream goes there. */
+  #latest: Member | undefined
+  #timer: ReturnType<typeof setTimeout> | undefined
+
+  constructor(all: SharedStreams, headers: string) {
+    this.#all = all
+    this.headers = headers
+    all.streams.add(this)
+  }
+
+  has(target: string): boolean {
+    return this.#entries.has(target)
+  }
+
+  hasRoomFor(target: string): boolean {
+    const targets = new Set([...this.#entries.keys(), target])
+    return targets.size <= entriesMax && [...targets].join('').length + targets.size * entryBytes <= listBytesMax
+  }
+
+  add(member: Member): void {
+    this.#entries.set(member.target, (this.#entries.get(member.target) ?? new Set<Member>()).add(member))
+    this.#latest = member
+    this.reopenSoon()
+  }
+
+  remove(member: Member): void {
+    const entry = this.#entries.get(member.target)
+    if (entry?.delete(member) === true && entry.size === 0) this.#entries.delete(member.target)
+    for (const members of this.#open?.entries ?? []) members.delete(member)
+    if (this.#entries.size > 0) return
+    clearTimeout(this.#timer)
+    this.#open?.controller.abort()
+    this.#all.streams.delete(this)
+  }
+
+  reopenSoon(since = performance.now()): void {
+    if (this.#timer !== undefined || this.#entries.size === 0) return
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined
+      const isOpening = this.#open?.entries.some((members) => [...members].some(({ isAnswered }) => !isAnswered))
+      if ((isOpening === true || this.#all.awaitedTickets > 0) && performance.now() - since < settleMsMax) this.reopenSoon(since)
+      else void this.#reopen()
+    }, coalesceMs)
+  }
+
+  async #reopen(): Promise<void> {
+    this.#open?.controller.abort()
+    const { url, call } = this.#latest as Member
+    const controller = new AbortController()
+    const entries = [...this.#entries.values()].map((members) => new Set(members))
+    this.#open = { controller, entries }
+    const list = entries.map((members, number) => {
+      const { ticket, target, newest } = [...members].pop() as Member
+      for (const member of members) member.isAnswered = false
+      const digest = [...members].every((each) => each.newest?.digest === newest?.digest) ? newest?.digest : undefined
+      return `${number}=${ticket},${digest ?? ''},${target}`
+    })
+    const request = { ...call, name: 'watch', signal: controller.signal }
+    const end = await readEvents(this.#all.fetch, url, `/queries/_shared?${list.join('&')}`, request, (events, { ended, mayStayOpen }) => {
+      if (!mayStayOpen()) return ended({ isDeclined: true })
+      for (const event of events) {
+        const [kind, number] = event.type.split(' ')
+        // A balancer's refusal concerns all entries.
+        if (event.type === 'problem') return ended({ status: 200, text: event.data })
+        for (const member of entries[Number(number)] ?? []) {
+          if (kind === 'problem') endMember(member, ended({ status: 200, text: event.data }))
+          if (kind === 'result') member.newest = resultOf(event)
+          else if (kind !== 'unchanged' || member.newest === null) continue
+          member.isAnswered = true
+          member.onResult(member.newest)
+        }
+      }
+      return undefined
+    })
+    if (!controller.signal.aborted) for (const members of entries) for (const member of members) endMember(member, end)
+  }
+}
+
+/** A refusal is never final here. It may concern only the ticket or the shared URL, so the query's own URL decides. */
+function endMember(member: Member, end: StreamEnd): void {
+  const problem = problemOf(end)
+  const status = end.status === 200 ? Number(problem?.['status']) : end.status
+  const isRefused = !member.isAnswered && status >= 400 && status < 500 && !isRetryableStatus(status)
+  member.end({ ...end, isDeclined: end.isDeclined ?? isRefused, isBroken: problem === null })
+}
