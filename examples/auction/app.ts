@@ -127,6 +127,7 @@ export const show = query('lot.show', {
   summary: 'A lot with its ten best bids, or null. No amount is above the price, so the maximum of the leader stays secret.',
   input: z.object({ lotId: uuid }),
   tables: { users, lots, bids },
+  live: 'public',
   async load({ lotId }, { users, lots, bids }) {
     const [lot, best] = await Promise.all([
       lots.get(lotId),
@@ -143,6 +144,7 @@ export const list = query('lot.list', {
   summary: 'A page of open lots, newest first. For the next page, pass the id of the last lot. Null means that this lot was deleted.',
   input: z.object({ after: uuid.optional() }),
   tables: { lots },
+  live: 'public',
   async load({ after }, { lots }) {
     // JSON would cut the microseconds off createdAt, so the client sends only an id.
     const last = after === undefined ? undefined : await lots.get(after)

@@ -59,7 +59,6 @@ export const join = command('room.join', {
   caller: person,
   key: ({ room }) => room,
   tables: { rooms, members },
-  invalidates: (_input, { caller }) => [`unread:${caller.id}`],
   async run({ input: { room }, caller: { id: person }, tables: { rooms, members } }) {
     const [current, member] = await Promise.all([rooms.get(room), members.get({ room, person })])
     if (current === null) rooms.insert({ id: room, last: 0 })
@@ -75,22 +74,17 @@ export const post = command('message.post', {
   // The messages of one room are applied in the order of their arrival.
   key: ({ room }) => room,
   tables: { rooms, members, messages },
-  invalidates: ({ room }) => [`room:${room}`],
   async run({ input: { room, text }, caller: { id: author }, tables: { rooms, members, messages } }) {
-    const [current, everyone] = await Promise.all([rooms.get(room), members.find({ room })])
-    if (current === null || !everyone.some(({ person }) => person === author)) return reject('not-a-member', `Join ${room} first.`)
+    const [current, member] = await Promise.all([rooms.get(room), members.get({ room, person: author })])
+    if (current === null || member === null) return reject('not-a-member', `Join ${room} first.`)
 
     const message = { room, number: current.last + 1, author, text }
     messages.insert(message)
     rooms.update(room, { last: message.number })
     // Posting a message marks the room as read for the author.
     members.update({ room, person: author }, { seen: message.number })
-    return accept(message, {
-      // The input does not name the room's members, so their cache keys are returned with the decision.
-      invalidates: everyone.map(({ person }) => `unread:${person}`),
-      // Another service consumes this event and sends push notifications.
-      emit: [{ topic: 'message.posted', message }],
-    })
+    // Another service consumes this event and sends push notifications.
+    return accept(message, { emit: [{ topic: 'message.posted', message }] })
   },
 })
 
@@ -100,7 +94,6 @@ export const read = command('room.read', {
   caller: person,
   key: (_input, { caller }) => caller.id,
   tables: { rooms, members },
-  invalidates: (_input, { caller }) => [`unread:${caller.id}`],
   async run({ input: { room, number }, caller: { id: person }, tables: { rooms, members } }) {
     const [current, member] = await Promise.all([rooms.get(room), members.get({ room, person })])
     if (current === null || member === null) return accept()
@@ -110,27 +103,28 @@ export const read = command('room.read', {
   },
 })
 
-/** All callers share the cached result until the next message is posted. The query uses SQL because it needs sorting and a limit. */
 export const latest = query('room.messages', {
   summary: 'The latest messages of a room, the newest first.',
   input: z.object({ room }),
   caller: person,
-  key: ({ room }) => `room:${room}`,
-  databases: { chat },
-  load: ({ room }, { chat }) => chat.sql`select number, author, text from messages where room = ${room} order by number desc limit 50`,
+  tables: { messages },
+  live: 'public',
+  async load({ room }, { messages }) {
+    const rows = await messages.find({ room }, { orderBy: { number: 'desc' }, limit: 50 })
+    return rows.map(({ number, author, text }) => ({ number, author, text }))
+  },
 })
 
-/** The result is cached separately for each caller. The query uses SQL because it needs a join. */
 export const unread = query('rooms.unread', {
   summary: 'Your rooms, and how many messages you have not read in each.',
   input: z.object({}),
   caller: person,
-  key: (_input, { caller }) => `unread:${caller.id}`,
-  databases: { chat },
-  load: (_input, { chat }, { caller }) => chat.sql`
-    select rooms.id as room, rooms.last - members.seen as unread
-    from members join rooms on rooms.id = members.room
-    where members.person = ${caller.id} order by rooms.id`,
+  tables: { rooms, members },
+  live: true,
+  async load(_input, { rooms, members }, { caller }) {
+    const joined = await members.find({ person: caller.id })
+    return Promise.all(joined.map(async ({ room, seen }) => ({ room, unread: ((await rooms.get(room))?.last ?? seen) - seen })))
+  },
 })
 
 export default defineApp({

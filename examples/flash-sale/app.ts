@@ -22,6 +22,7 @@ const stockDatabase = await databaseOf(
 
 // `number` records the order in which the rows were written. `id` has no unique
 // index, so that the demo can check that Headrace never applies an order twice.
+// `unique` creates the index for a buyer's latest orders, in the same words on every engine.
 export const ordersDatabase = await databaseOf(
   'orders',
   ({ counter, exactly }) => `create table if not exists orders (
@@ -31,7 +32,8 @@ export const ordersDatabase = await databaseOf(
     buyer varchar(64) not null,
     quantity bigint not null,
     price bigint not null,
-    position bigint not null
+    position bigint not null,
+    unique (buyer, number)
   )${exactly}`,
 )
 
@@ -49,8 +51,9 @@ type Wallet = { buyer: string; balance: number }
 
 export const stock = table<Item>(stockDatabase, 'stock').key('sku')
 const wallets = table<Wallet>(walletDatabase, 'wallet').key('buyer')
-// Commands only insert orders, so this table needs no key.
+// Without a key, an insert can leave `number` to the database. A read needs the key.
 const orders = table<Order>(ordersDatabase, 'orders')
+const numberedOrders = table<Order & { number: number }>(ordersDatabase, 'orders').key('number')
 
 const sku = z.string().min(1).max(64)
 const buyer = z.string().min(1).max(64)
@@ -64,8 +67,6 @@ export const buy = command('order.buy', {
   // If the app has several partitions, the SKU selects the partition that applies the order.
   partitionBy: 'sku',
   tables: { stock, orders, wallets },
-  // These cached query results are invalidated before the response is sent.
-  invalidates: ({ sku, buyer }) => [`stock:${sku}`, `wallet:${buyer}`],
   async run({ id, position, input: { sku, buyer, quantity }, tables: { stock, orders, wallets } }) {
     const [item, wallet] = await Promise.all([stock.get(sku), wallets.get(buyer)])
     if (item === null) return reject('unknown-sku', `There is no ${sku}.`)
@@ -88,7 +89,6 @@ export const putStock = command('stock.put', {
   key: ({ sku }) => sku,
   partitionBy: 'sku',
   tables: { stock },
-  invalidates: ({ sku }) => [`stock:${sku}`],
   run({ input, tables: { stock } }) {
     stock.upsert(input)
     return accept()
@@ -101,7 +101,6 @@ export const putWallet = command('wallet.put', {
   key: ({ buyer }) => buyer,
   partitionBy: 'buyer',
   tables: { wallets },
-  invalidates: ({ buyer }) => [`wallet:${buyer}`],
   run({ input, tables: { wallets } }) {
     wallets.upsert(input)
     return accept()
@@ -111,8 +110,8 @@ export const putWallet = command('wallet.put', {
 export const stockLeft = query('stock.left', {
   summary: 'How many of a SKU are left, and at what price.',
   input: z.object({ sku }),
-  key: ({ sku }) => `stock:${sku}`,
   tables: { stock },
+  live: 'public',
   async load({ sku }, { stock }) {
     return (await stock.get(sku)) ?? { sku, price: null, remaining: 0 }
   },
@@ -121,14 +120,12 @@ export const stockLeft = query('stock.left', {
 export const walletShow = query('wallet.show', {
   summary: 'The balance of a buyer and the latest orders.',
   input: z.object({ buyer }),
-  key: ({ buyer }) => `wallet:${buyer}`,
-  tables: { wallets },
-  // The `tables` API finds rows only by equality. Sorting and limits need SQL.
-  databases: { ordersDatabase },
-  async load({ buyer }, { wallets, ordersDatabase }) {
+  tables: { wallets, numberedOrders },
+  live: 'public',
+  async load({ buyer }, { wallets, numberedOrders }) {
     const wallet = await wallets.get(buyer)
-    const latest = await ordersDatabase.sql`
-      select id, sku, quantity, price from orders where buyer = ${buyer} order by number desc limit 10`
+    const rows = await numberedOrders.find({ buyer }, { orderBy: { number: 'desc' }, limit: 10 })
+    const latest = rows.map(({ id, sku, quantity, price }) => ({ id, sku, quantity, price }))
     return { buyer, balance: wallet?.balance ?? 0, latest }
   },
 })

@@ -17,7 +17,6 @@ const deliver = command('stock.deliver', {
   key: ({ sku }) => sku,
   partitionBy: 'sku',
   tables: { stock },
-  invalidates: ({ sku }) => [`stock:${sku}`],
   async run({ input: { sku, units }, tables: { stock } }) {
     const item = await stock.get(sku)
     // The goods have arrived, so a rejection would lose them. A thrown error makes a dead letter, which an operator can redrive.
@@ -43,6 +42,8 @@ const report = command('sales.report', {
   partitionBy: 'tenant',
   internal: true,
   databases: { ordersDatabase },
+  // Without this promise, a command with SQL invalidates every live query on its database.
+  writes: [],
   async run({ databases: { ordersDatabase } }) {
     const [row] = await ordersDatabase.sql`select count(*) as orders, sum(quantity * price) as revenue from orders`
     return accept({ orders: Number(row?.['orders']), revenue: Number(row?.['revenue']) })

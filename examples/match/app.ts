@@ -79,18 +79,16 @@ export const report = command('match.report', {
     if (votes !== majority) return accept({ rewarded: false })
 
     for (const { player, team } of all) players.upsert({ id: player, points: team === winner ? 30 : 10 }, { add: ['points'] })
-    // Only this report changes the leaderboard, so the cache key is returned with the decision.
-    return accept({ rewarded: true }, { invalidates: ['leaderboard'] })
+    return accept({ rewarded: true })
   },
 })
 
-/** The result is cached until a match is rewarded. Sorting and limits need SQL. */
 export const leaderboard = query('leaderboard', {
   summary: 'The ten players with the most points.',
   input: z.object({}),
-  key: () => 'leaderboard',
-  databases: { game },
-  load: (_input, { game }) => game.sql<Player>`select id, points from players order by points desc, id limit 10`,
+  tables: { players },
+  live: 'public',
+  load: (_input, { players }) => players.find({}, { orderBy: { points: 'desc' }, limit: 10 }),
 })
 
 export default defineApp({ name: 'match', identify, commands: [start, report], queries: [leaderboard] })

@@ -90,12 +90,12 @@ export const comment = command('post.comment', {
 export const postStats = query('post.stats', {
   summary: 'The counts of a post and its latest comments.',
   input: z.object({ post: reference }),
-  tables: { posts },
-  // A table reads rows only by equality. Sorting and limits need SQL.
-  databases: { content },
-  async load({ post }, { posts, content }) {
+  tables: { posts, comments },
+  live: 'public',
+  async load({ post }, { posts, comments }) {
     const counts = await posts.get(post)
-    const latest = await content.sql`select user, text from comments where post = ${post} order by position desc limit 10`
+    const rows = await comments.find({ post }, { orderBy: { position: 'desc' }, limit: 10 })
+    const latest = rows.map(({ user, text }) => ({ user, text }))
     return { post, likes: counts?.likes ?? 0, comments: counts?.comments ?? 0, latest }
   },
 })

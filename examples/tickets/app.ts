@@ -66,7 +66,7 @@ type Ticket = {
 const events = table<Event>(shop, 'events').key('id')
 const tickets = table<Ticket>(shop, 'tickets').key('event', 'buyer')
 
-/** A cancellation reads all sold tickets with one `find`, which returns at most 10,000 rows. */
+/** A cancellation and the seat map read an event's tickets with one `find`, which returns at most 10,000 rows. */
 const seatsMax = 10_000
 const waitingMax = 1_000
 
@@ -81,8 +81,6 @@ const event = z.string().regex(/^[\w-]{1,64}$/)
 // A follow-up inherits the caller of its cause, who may be the organizer or another buyer. So its input names the buyer.
 const ticketKey = z.object({ event, buyer: z.string() })
 const byEvent = ({ event }: { event: string }): string => event
-const mapKey = ({ event }: { event: string }): string => `map:${event}`
-const changesMap = (input: { event: string }): string[] => [mapKey(input)]
 const holdName = (event: string, buyer: string): string => `hold:${event}:${buyer}`
 
 const servicesUrl = process.env['SERVICES_URL'] ?? 'http://127.0.0.1:4000'
@@ -106,7 +104,6 @@ export const create = command('event.create', {
   }),
   caller: person,
   key: byEvent,
-  invalidates: changesMap,
   tables: { events },
   async run({ input: { event, seats, cents, holdSeconds }, caller, tables: { events } }) {
     if ((await events.get(event)) !== null) return reject('event-exists')
@@ -120,7 +117,6 @@ export const hold = command('ticket.hold', {
   input: z.object({ event, seat: z.int().min(1).max(seatsMax).optional() }),
   caller: person,
   key: byEvent,
-  invalidates: changesMap,
   tables: { events, tickets },
   async run({ input: { event, seat = null }, caller: { id: buyer }, position, acceptedAt, tables: { events, tickets } }) {
     const [sale, ticket, onSeat] = await Promise.all([
@@ -149,7 +145,6 @@ export const hold = command('ticket.hold', {
 const expire = command('ticket.expire', {
   input: ticketKey,
   key: byEvent,
-  invalidates: changesMap,
   internal: true,
   tables: { events, tickets },
   async run({ input: { event, buyer }, acceptedAt, tables: { events, tickets } }) {
@@ -184,7 +179,6 @@ export const pay = command('ticket.pay', {
   input: z.object({ event, card: z.string().min(1).max(64) }),
   caller: person,
   key: byEvent,
-  invalidates: changesMap,
   tables: { events, tickets },
   async run({ input: { event, card }, caller: { id: buyer }, tables: { events, tickets } }) {
     const [sale, ticket] = await Promise.all([events.get(event), tickets.get({ event, buyer })])
@@ -200,7 +194,6 @@ export const pay = command('ticket.pay', {
 export const charge = command('ticket.charge', {
   input: ticketKey.extend({ card: z.string(), cents: z.int() }),
   key: byEvent,
-  invalidates: changesMap,
   tables: { events, tickets },
   performOptions: { timeoutMs: 10_000, retryBaseMs: 200 },
   // A declined card is a result, not an error. The service then returns no charge.
@@ -232,7 +225,6 @@ export const cancel = command('event.cancel', {
   input: z.object({ event }),
   caller: person,
   key: byEvent,
-  invalidates: changesMap,
   tables: { events, tickets },
   timeoutMs: 5_000,
   async run({ input: { event }, caller, tables: { events, tickets } }) {
@@ -251,7 +243,6 @@ export const cancel = command('event.cancel', {
 export const refund = command('ticket.refund', {
   input: ticketKey.extend({ charge: z.string() }),
   key: byEvent,
-  invalidates: changesMap,
   tables: { tickets },
   // Each command has its own concurrency, so thousands of refunds do not delay the charges for other events.
   performOptions: { timeoutMs: 10_000, retryBaseMs: 200, concurrency: 50 },
@@ -274,6 +265,7 @@ export const ticketState = query('ticket.state', {
   input: z.object({ event }),
   caller: person,
   tables: { tickets },
+  live: true,
   load: async ({ event }, { tickets }, { caller }) => (await tickets.get({ event, buyer: caller.id }))?.state ?? 'none',
 })
 
@@ -289,16 +281,15 @@ export const sales = query('event.sales', {
   },
 })
 
-/** The query has a key, so it can be watched. All watchers of an event share one result, which shows everyone who sits where. */
+/** All watchers of an event share one result, which shows everyone who sits where. */
 export const seatMap = query('seat.map', {
   summary: 'The ticket on each seat of an event, or null for a free seat.',
   input: z.object({ event }),
-  key: mapKey,
-  databases: { shop },
-  async load({ event }, { shop }) {
-    const [sale] = await shop.sql<Pick<Event, 'seats'>>`select seats from events where id = ${event}`
-    const taken = await shop.sql<Pick<Ticket, 'seat' | 'buyer' | 'state'>>`
-      select seat, buyer, state from tickets where event = ${event} and state <> 'waiting' order by place desc`
+  tables: { events, tickets },
+  live: 'public',
+  async load({ event }, { events, tickets }) {
+    const sale = await events.get(event)
+    const taken = await tickets.find({ event, state: { not: 'waiting' } }, { orderBy: { place: 'desc' } })
     const chosen = new Map(taken.map((ticket) => [ticket.seat, ticket]))
     // The tickets for any seat fill the seats that nobody has chosen, from the front.
     const others = taken.filter(({ seat }) => seat === null)

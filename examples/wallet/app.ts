@@ -52,7 +52,6 @@ export const payIn = command('money.pay-in', {
   partitionBy: 'to',
   key: ({ to }) => to,
   tables: { wallets },
-  invalidates: ({ to }) => [`wallet:${to}`],
   run({ input: { to, cents }, tables: { wallets } }) {
     // This creates the wallet, or adds to its balance if the wallet exists.
     wallets.upsert({ owner: to, cents }, { add: ['cents'] })
@@ -66,7 +65,6 @@ export const send = command('money.send', {
   caller: anybody,
   key: (_transfer, { caller }) => caller.id,
   tables: { wallets },
-  invalidates: (_transfer, { caller }) => [`wallet:${caller.id}`],
   async run({ input: { to, cents }, caller, tables: { wallets } }) {
     const balance = (await wallets.get(caller.id))?.cents ?? 0
     if (balance < cents) return reject('insufficient-funds', `You have ${balance}.`)
@@ -84,7 +82,6 @@ const receive = command('money.receive', {
   partitionBy: 'to',
   key: ({ to }) => to,
   tables: { wallets },
-  invalidates: ({ to }) => [`wallet:${to}`],
   async run({ input: { to, cents }, tables: { wallets } }) {
     // A rejection cannot send a follow-up, so the command accepts in order to send the money back.
     if ((await wallets.get(to)) === null) return accept({ received: false }, { send: [followUp(refund, { cents })] })
@@ -100,7 +97,6 @@ const refund = command('money.refund', {
   caller: anybody,
   key: (_refund, { caller }) => caller.id,
   tables: { wallets },
-  invalidates: (_refund, { caller }) => [`wallet:${caller.id}`],
   run({ input: { cents }, caller, tables: { wallets } }) {
     wallets.add(caller.id, { cents })
     return accept()
@@ -111,9 +107,9 @@ export const left = query('money.left', {
   summary: 'What is in your wallet.',
   input: z.object({}),
   caller: anybody,
-  // The cache key contains the caller's id, so a user never gets another user's cached result.
-  key: (_input, { caller }) => `wallet:${caller.id}`,
   tables: { wallets },
+  // Each caller has a separate cached result.
+  live: true,
   async load(_input, { wallets }, { caller }) {
     const wallet = await wallets.get(caller.id)
     return { cents: wallet?.cents ?? 0 }

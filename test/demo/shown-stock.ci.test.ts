@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { type App, defineApp } from '../../src/index.ts'
+import { type App, defineApp, query } from '../../src/index.ts'
 import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
@@ -24,11 +24,11 @@ afterEach(async () => {
   for (const close of closers.splice(0)) await close()
 })
 
-/** Starts the flash sale app, and sets its initial stock and wallets. `order` is the command that places an order. */
-async function openSale(order: typeof buy): Promise<App> {
+/** Starts the flash sale app, and sets its initial stock and wallets. `shown` is the query that shows the stock. */
+async function openSale(shown: typeof stockLeft): Promise<App> {
   const dataDir = mkdtempSync(path.join(tmpdir(), 'headrace-shown-'))
-  const home = order.options.tables?.['stock']?.database
-  const app = defineApp({ name: 'shown-stock', home, commands: [order, putStock, putWallet], queries: [stockLeft], dataDir })
+  const home = buy.options.tables?.['stock']?.database
+  const app = defineApp({ name: 'shown-stock', home, commands: [buy, putStock, putWallet], queries: [shown], dataDir })
   closers.push(async () => {
     await app.stop()
     rmSync(dataDir, { recursive: true, force: true })
@@ -48,7 +48,7 @@ interface Seen {
 }
 
 /** Places orders and queries the stock concurrently, until all orders have completed. */
-async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
+async function sell(app: App, shown: typeof stockLeft, seed: number): Promise<Seen> {
   const random = createRandom(seed)
   /** The number of units in acknowledged orders, by SKU. */
   const acknowledged = new Map(skus.map((sku) => [sku, 0]))
@@ -62,7 +62,7 @@ async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
     while (issued < orders) {
       issued += 1
       const [sku, quantity] = [pick(), 1 + random.int(3)]
-      const outcome = await app.submit(order, { sku, buyer: `b${random.int(buyers)}`, quantity })
+      const outcome = await app.submit(buy, { sku, buyer: `b${random.int(buyers)}`, quantity })
       if (outcome.status === 'committed') acknowledged.set(sku, (acknowledged.get(sku) ?? 0) + quantity)
       // Pause the caller occasionally, so that the batches differ in size.
       if (random.int(4) === 0) await new Promise(setImmediate)
@@ -72,7 +72,7 @@ async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
     while (!over) {
       const sku = pick()
       const left = initial - (acknowledged.get(sku) ?? 0)
-      const { remaining } = await app.query(stockLeft, { sku })
+      const { remaining } = await app.query(shown, { sku })
       reads += 1
       if (remaining > left) tooMuch.push(`${sku}: shown ${remaining}, left ${left}`)
       await new Promise(setImmediate)
@@ -83,7 +83,7 @@ async function sell(app: App, order: typeof buy, seed: number): Promise<Seen> {
   over = true
   await Promise.all(watching)
   const ends = await Promise.all(
-    skus.map(async (sku) => [(await app.query(stockLeft, { sku })).remaining, initial - (acknowledged.get(sku) ?? 0)] as const),
+    skus.map(async (sku) => [(await app.query(shown, { sku })).remaining, initial - (acknowledged.get(sku) ?? 0)] as const),
   )
   return { reads, tooMuch, ends }
 }
@@ -92,14 +92,15 @@ describe('the stock that the flash sale shows', () => {
   const again = `again: HEADRACE_SEED=${seed} npx vitest run test/demo/shown-stock.ci.test.ts`
 
   it('never exceeds the stock that was left after the last acknowledged order', async () => {
-    const { reads, tooMuch, ends } = await sell(await openSale(buy), buy, seed)
+    const { reads, tooMuch, ends } = await sell(await openSale(stockLeft), stockLeft, seed)
     expect(tooMuch, again).toEqual([])
     for (const [displayed, left] of ends) expect(displayed, again).toBe(left)
     expect(reads).toBeGreaterThan(orders)
   })
 
-  it('is stale if orders do not invalidate the cached query results', async () => {
-    const forgetful = Object.freeze({ ...buy, options: Object.freeze({ ...buy.options, invalidates: () => [] }) })
+  it('is stale if the query has a key that no order invalidates', async () => {
+    const key = (input: unknown): string => JSON.stringify(input)
+    const forgetful = query('stock.left', { ...stockLeft.definition, live: false, key }) as typeof stockLeft
     const { tooMuch } = await sell(await openSale(forgetful), forgetful, seed)
     expect(tooMuch.length, again).toBeGreaterThan(0)
   })
