@@ -41,6 +41,8 @@ export const buy = command('order.buy', {
 export const left = query('stock.left', {
   input: z.object({ sku }),
   tables: { stock },
+  // Clients can watch the result, and all callers share it. If a result depends on the caller, write live: true.
+  live: 'public',
   async load({ sku }, { stock }) {
     const item = await stock.get(sku)
     return { sku, units: item?.units ?? 0 }
