@@ -203,7 +203,7 @@ export interface CommandOptions<
    */
   readonly databases?: H | undefined
   /**
-   * The tables that the command may change with SQL, and that its triggers may change. Without this list, such a command
+   * The tables that the command may change by SQL, triggers or cascades. Without this list, such a command
    * invalidates every live query on its databases. `[]` promises that it changes rows only through `tables`.
    */
   readonly writes?: readonly Tables[string][] | undefined

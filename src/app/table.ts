@@ -11,7 +11,8 @@ export interface TableOptions<R = Record<string, unknown>> {
   readonly readOnly?: boolean | undefined
   /**
    * The columns that the table's triggers set, such as `['updated_at']`. With this option you promise that the triggers
-   * read no other rows, and change nothing else that commands read. Without it, Headrace reads every row again after
+   * read no other rows, and change nothing else that commands read, nor another
+   * column that a live query reads. Without it, Headrace reads every row again after
    * each write to a table with triggers.
    */
   readonly triggersSet?: readonly (keyof R & string)[] | undefined

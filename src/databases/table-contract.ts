@@ -117,6 +117,8 @@ export interface TableSchema {
   readonly identity: string
   /** The identities of the table's partitions and inheritance children, whose rows are also rows of this table. */
   readonly descendants?: readonly string[]
+  /** True for a partition or an inheritance child. */
+  readonly hasParent?: boolean
   /** True if a write to any table may change which rows of this table are visible, as with a policy that has a subquery. */
   readonly readsOtherRows?: boolean
   /** True for a view, and for a foreign or virtual table. Any write may change its rows, and it cannot get an index. */

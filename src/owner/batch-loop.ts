@@ -46,7 +46,7 @@ import type { Queries } from './queries/query-service.ts'
 import type { Queues } from './command-queue/open.ts'
 import { reportBatch, reportRefusal } from './diagnostics.ts'
 import type { Stalls } from './health/stall-tracker.ts'
-import { LiveTables } from './live/write-recorder.ts'
+import { TableKnowledge } from './live/table-knowledge.ts'
 import { TableSchemas } from './tables/schemas.ts'
 import { ConstraintViolations } from './failures/constraint-violations.ts'
 import { nextAppend, type Backlog } from './backlog/backlog.ts'
@@ -113,7 +113,7 @@ export class Loop {
       log: queues.log,
       violations: new ConstraintViolations(definition.partition !== undefined),
       schemas: new TableSchemas(definition.databases),
-      liveTables: new LiveTables(definition),
+      liveTables: new TableKnowledge(definition),
       costs: new CostAccounting((costs) => dependencies.costHistory.add(costs)),
       retriesExhaustedAt: new Map(),
       stopped: this.#lifetime.signal,

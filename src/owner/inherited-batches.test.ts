@@ -10,8 +10,8 @@ import { Queries } from './queries/query-service.ts'
 const tables = { accounts: table(sqlite('bank'), 'account') }
 
 it.each([
-  [['balance'], { key: () => 'balance' }],
-  [null, { key: () => 'balance' }],
+  [['balance'], { key: (): string => 'balance' }],
+  [null, { key: (): string => 'balance' }],
   [[], { live: true, tables }],
 ])('caches no result until an inherited batch with the keys %j is visible', async (stale, options) => {
   let stored = 'old'

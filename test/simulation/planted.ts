@@ -155,7 +155,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ['home/servers/with-servers.js', 'databases: remote, epochs: [epoch],', 'databases: remote,'],
   ],
   // Bug: the nodes ignore the cache keys of unfinished batches.
-  'fresh/unfinished@home-and-server': [['home/postgres/cluster-statements.js', "typeof unfinished === 'string'", 'false']],
+  'fresh/unfinished@home-and-server': [['home/postgres/cluster-statements.js', 'lists.push(...unfinished);', '']],
   // Bug: the commit that removes a finished batch does not invalidate the batch's keys again.
   'fresh/finished@home-and-server': [['home/postgres/unfinished-batches.js', 'const keys = removed.length === 0 ?', 'const keys = true ?']],
   // Bug: a new owner does not hide the outcomes of the batches that it has inherited.

@@ -21,7 +21,8 @@ import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
 import type { BatchFollowUps } from '../follow-ups/contract.ts'
 import type { SentMessages } from './sent-messages.ts'
-import type { LiveTables, WriteRecorder } from '../live/write-recorder.ts'
+import type { TableKnowledge } from '../live/table-knowledge.ts'
+import type { WriteRecorder } from '../live/write-recorder.ts'
 import { addInvalidatedKeys } from './invalidated-keys.ts'
 import { InputSnapshot } from './input-snapshots.ts'
 import type { RetryDecision } from '../failures/retry-policy.ts'
@@ -67,7 +68,7 @@ export interface HandlerContext {
   readonly contention: LockContention
   readonly schemas: TableSchemas
   readonly costs: CostAccounting
-  readonly liveTables: LiveTables
+  readonly liveTables: TableKnowledge
 }
 
 /** The results that the handlers of a batch have produced. */
@@ -93,7 +94,7 @@ export interface BatchInputs {
 }
 
 export interface AttemptState extends HandlerContext {
-  /** Null if the batch's databases have no live table. */
+  /** Null if the app has no live query. */
   readonly liveWrites: WriteRecorder | null
   readonly batch: Batch
   readonly results: HandlerResults

@@ -25,6 +25,7 @@ import { impureRejections, snapshotState } from './rejection-mutation-check.ts'
 import { runInSavepoints } from './run-in-savepoints.ts'
 import { SentMessages } from './sent-messages.ts'
 import { segmentsInOrder } from './split-into-segments.ts'
+import { WriteRecorder } from '../live/write-recorder.ts'
 import { applyTables } from '../tables/apply.ts'
 import { halvesOf, splitAtViolation, readsSnapshot } from '../failures/constraint-violations.ts'
 import {
@@ -58,8 +59,8 @@ export async function callHandlers(
   isRetry: boolean,
 ): Promise<HandlerResults> {
   const { limits, commands, followUps, topics, heartbeats, violations, contention, schemas, costs, liveTables } = context
-  const recording = liveTables.record(batch, segments)
-  const liveWrites = recording instanceof Promise ? await recording : recording
+  const liveWrites = liveTables.hasLiveTables ? new WriteRecorder(liveTables) : null
+  if (liveWrites !== null) for (const wait of liveTables.refresh(batch, segments.flat())) await wait
   const results: HandlerResults = {
     outcomes: new Map(),
     sent: new SentMessages(context),

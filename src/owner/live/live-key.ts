@@ -1,7 +1,8 @@
 /** The cache key of a live result. */
-import { inspect } from 'node:util'
+import { inspect, types } from 'node:util'
 import type { AnyQuery } from '../../app/query.ts'
 import type { QueryMessage } from '../../link/contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 
 export const liveKeyPrefix = 'live:'
@@ -11,11 +12,26 @@ export const contentOf = (value: unknown): string =>
   inspect(value, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true })
 
 /**
- * The outputs of the schemas count beside the texts, because a schema may look up something that has changed, such as a
- * role. `lookedUp` is the output of an asynchronous input schema. Any other input may have the current time as a default.
+ * The outputs of the schemas count beside the message, because a schema may look up something that has changed, such as a
+ * role. Throws 'app-invalid' if the caller's schema returns what cannot be compared.
  */
-export function liveKeyOf({ definition }: AnyQuery, message: QueryMessage, caller: unknown, lookedUp: unknown): string {
-  const parts: unknown[] = [message.input, lookedUp === undefined ? null : contentOf(lookedUp)]
-  if (definition.live !== 'public') parts.push(message.tenant, message.caller, definition.caller === undefined ? null : contentOf(caller))
-  return liveKeyPrefix + digestOf(JSON.stringify(parts))
+export function liveKeyOf({ name, definition }: AnyQuery, message: QueryMessage, input: unknown, caller: unknown): string {
+  const isPublic = definition.live === 'public'
+  if (!isPublic && mayHideState(caller, new Set()))
+    throw new HeadraceError(
+      'app-invalid',
+      `Query '${name}' is live, so its caller schema must return plain data, without functions or instances of classes.`,
+    )
+  const identity = isPublic ? null : [message.tenant, message.caller, definition.caller === undefined ? null : contentOf(caller)]
+  return liveKeyPrefix + digestOf(JSON.stringify([message.input, contentOf(input), identity]))
+}
+
+function mayHideState(value: unknown, seen: Set<unknown>): boolean {
+  if (typeof value !== 'object') return typeof value === 'function'
+  if (value === null || seen.has(value) || types.isDate(value) || types.isTypedArray(value)) return false
+  seen.add(value)
+  const isList = Array.isArray(value) || types.isSet(value) || types.isMap(value)
+  if (!isList && Object.getPrototypeOf(Object.getPrototypeOf(value) ?? Object.prototype) !== null) return true
+  const members = isList ? [...value] : Object.values(Object.getOwnPropertyDescriptors(value)).map((each) => each.get ?? each.value)
+  return members.some((member) => mayHideState(member, seen))
 }

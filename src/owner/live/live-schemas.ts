@@ -4,7 +4,7 @@ import type { DatabaseHandle, ReadDatabase } from '../../databases/contract.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import { type DeclaredTable, TableSchemas } from '../tables/schemas.ts'
 
-const freshMs = 60_000
+export const schemaFreshMs = 60_000
 
 export interface LiveSchema {
   /** Null if the table does not exist. */
@@ -34,7 +34,7 @@ export class LiveSchemas {
     const { indexes = [] } = (schema && (await catalog.indexesOf?.(database, table.name))) ?? {}
     const names = [...(schema?.uniqueKeys.flat() ?? []), ...indexes.flatMap(({ columns }) => columns)]
     const indexed = [...new Set(names)].filter((name) => schema?.columns.has(name))
-    const read = { schema, indexed, expiresAt: performance.now() + freshMs }
+    const read = { schema, indexed, expiresAt: performance.now() + schemaFreshMs }
     this.#byName.set(liveNameOf(table), read)
     return read
   }

@@ -1,4 +1,4 @@
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
@@ -69,6 +69,22 @@ describe('a write during a load', () => {
   })
 })
 
+test('a call that has joined a hanging load gets a load of its own', async () => {
+  const { handle } = await openDatabase('sqlite', 'create table note (id integer primary key)')
+  const tables = { note: table<{ id: number }>(handle, 'note').key('id') }
+  let loads = 0
+  const load = () => (++loads > 1 ? 'second' : new Promise(() => {}))
+  const slow = query('slow', { input: z.int(), live: true, tables, timeoutMs: 1_000, load })
+  const app = await startForTest(defineApp({ name: 'notes', dataDir: temporaryFolder(), commands: [], queries: [slow] }))
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] })
+  onTestFinished(() => void vi.useRealTimers())
+  const first = app.query(slow, 1).catch(({ code }) => code)
+  await vi.advanceTimersByTimeAsync(600)
+  const second = app.query(slow, 1)
+  await vi.advanceTimersByTimeAsync(600)
+  expect(await Promise.all([first, second])).toEqual(['query-timeout', 'second'])
+})
+
 test('a write to one of 200 watched values causes one load', async () => {
   const { app, cached, reads, loads, write } = await startHall('sqlite')
   const watches = Array.from({ length: 200 }, (_, row) => {
@@ -110,7 +126,7 @@ describe('who shares a result', () => {
     const shared = query('shared', { ...common, caller, live: 'public', load: () => ++state.loads })
     const lookedUp = query('looked-up', {
       ...common,
-      input: z.int().transform(async () => state.role),
+      input: z.int().transform(() => state.role),
       live: 'public',
       load: (role) => role,
     })
@@ -146,6 +162,17 @@ describe('who shares a result', () => {
     state.role = 'guest'
     expect(await app.query(lookedUp, 1)).toBe('guest')
   })
+
+  const withGetter = Object.defineProperty({}, 'role', { get: () => 'admin' })
+
+  test.each([new (class Roles {})(), { list: [() => true] }, new Map([[1, withGetter]])])(
+    'a caller that may hide state is refused: %#',
+    async (role) => {
+      const { app, state, own } = await start()
+      state.role = role as never
+      await expect(app.query(own, 1, { caller: { id: 'a' } })).rejects.toThrow('its caller schema must return plain data')
+    },
+  )
 
   test('a live query cannot call another query', async () => {
     const { app, nesting } = await start()

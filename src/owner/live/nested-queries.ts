@@ -4,14 +4,10 @@ import { OnDemandStorage } from '../queries/on-demand-storage.ts'
 
 const storage = new OnDemandStorage<{ readonly app: string; readonly query: string }>()
 
-export async function runLiveLoad(app: string, query: string, load: () => unknown): Promise<unknown> {
+export function beginLiveLoad(app: string, query: string): { run(load: () => unknown): unknown; end(): void } {
   const running = { app, query }
   storage.begin(running)
-  try {
-    return await storage.run(running, load)
-  } finally {
-    storage.end(running)
-  }
+  return { run: (load) => storage.run(running, load), end: () => storage.end(running) }
 }
 
 /** Throws 'app-invalid' if the `load` of one of the app's live queries is calling. */

@@ -6,75 +6,16 @@
  * database, unless the command lists its tables in `writes`.
  */
 import type { AnyCommand } from '../../app/command.ts'
-import type { Definition } from '../../app/definition.ts'
-import { liveTablesOf } from './live-tables.ts'
 import type { ColumnSchema, TableSchema } from '../../databases/table-contract.ts'
-import type { Batch } from '../../home/contract.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
-import { type Command, databasesOf } from '../command.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
 import { cascadeFrom, cascadeInto, type RelatedChange } from '../tables/cascades.ts'
 import { type Binding, type PredictedRow, sharesRows } from '../tables/declared-table-registry.ts'
 import { rowAfter, type Write, type WriteListener, type WriteShape } from '../tables/row-writes.ts'
-import type { DeclaredTable } from '../tables/schemas.ts'
-import { LiveSchemas } from './live-schemas.ts'
-import { type Change, keysOf, type Tag, tableTagOf, tagOf, tagsPerKeyMax, valueTagOf } from './tags.ts'
+import type { LiveTable, TableKnowledge } from './table-knowledge.ts'
+import { type Change, keysOf, type Tag, valueTagOf } from './tags.ts'
 
 /** A column with more values in one batch is not covered. */
 const valuesPerColumnMax = 8_192
-
-interface LiveTable {
-  readonly declared: DeclaredTable
-  readonly tag: Tag
-  schema: TableSchema | null
-  columns: readonly { readonly name: string; readonly tag: Tag }[]
-}
-
-/** Knows the live tables of an app for as long as its owner runs. */
-export class LiveTables {
-  readonly #schemas: LiveSchemas
-  readonly #byDatabase: ReadonlyMap<string, readonly LiveTable[]>
-  /** By database: the live tables, and the tables that commands list in `writes`. */
-  readonly #described: ReadonlyMap<string, readonly DeclaredTable[]>
-  /** By database: when the first of these schemas expires. */
-  readonly #expiresAt = new Map<string, number>()
-
-  constructor({ queries, commands, databases }: Pick<Definition, 'queries' | 'commands' | 'databases'>) {
-    const live = liveTablesOf(queries)
-    const tables = live.map((declared): LiveTable => ({ declared, tag: tableTagOf(declared), schema: null, columns: [] }))
-    const listed = [...commands.values()].flatMap(({ options }) => options.writes ?? [])
-    this.#schemas = new LiveSchemas(databases)
-    this.#byDatabase = groupBy(tables, ({ declared }) => declared.database.name)
-    this.#described = groupBy([...live, ...listed], ({ database }) => database.name)
-  }
-
-  /** Returns null if none of the batch's databases has a live table. */
-  record(batch: Batch, segments: readonly (readonly Command[])[]): Promise<WriteRecorder> | WriteRecorder | null {
-    if (this.#byDatabase.size === 0) return null
-    const used = databasesOf(segments.flat()).filter((name) => this.#byDatabase.has(name))
-    if (used.length === 0) return null
-    const recorder = new WriteRecorder(this.#byDatabase, this.#schemas)
-    const now = performance.now()
-    const due = used.filter((name) => (this.#expiresAt.get(name) ?? 0) <= now)
-    return due.length === 0 ? recorder : this.#refresh(batch, due, now).then(() => recorder)
-  }
-
-  /** Reads all missing schemas, but only one expired schema of each database, so that no batch waits for long. */
-  async #refresh(batch: Batch, databases: readonly string[], now: number): Promise<void> {
-    const schemas = this.#schemas
-    for (const name of databases) {
-      const described = this.#described.get(name) ?? []
-      const expired = described.find((table) => (schemas.peek(table)?.expiresAt ?? 0) <= now)
-      for (const table of described)
-        if (table === expired || schemas.peek(table) === undefined) await schemas.read(table, batch.database(name))
-      for (const table of this.#byDatabase.get(name) ?? []) {
-        const { schema = null, indexed = [] } = schemas.peek(table.declared) ?? {}
-        table.schema = schema
-        table.columns = indexed.slice(0, tagsPerKeyMax - 1).map((column) => ({ name: column, tag: tagOf(column, table.tag) }))
-      }
-      this.#expiresAt.set(name, Math.min(...described.map((table) => schemas.peek(table)?.expiresAt ?? 0)))
-    }
-  }
-}
 
 interface CoveredColumn {
   readonly name: string
@@ -84,16 +25,15 @@ interface CoveredColumn {
 
 /** Records the writes of one attempt of a batch. */
 export class WriteRecorder {
-  readonly #byDatabase: ReadonlyMap<string, readonly LiveTable[]>
-  readonly #schemas: LiveSchemas
-  readonly #written = new Map<LiveTable, Set<CoveredColumn>>()
+  readonly #knowledge: TableKnowledge
+  /** By the table's tag. */
+  readonly #written = new Map<Tag, Set<CoveredColumn>>()
   /** The covered columns that the writes of a shape add to. The second map is for commands with `writes`. */
   readonly #byShape = [new Map<WriteShape, Set<CoveredColumn>[]>(), new Map<WriteShape, Set<CoveredColumn>[]>()] as const
   readonly #recordedCommands = new Set<AnyCommand>()
 
-  constructor(byDatabase: ReadonlyMap<string, readonly LiveTable[]>, schemas: LiveSchemas) {
-    this.#byDatabase = byDatabase
-    this.#schemas = schemas
+  constructor(knowledge: TableKnowledge) {
+    this.#knowledge = knowledge
   }
 
   /** Records what the command's SQL may have written, and the tables that it lists. */
@@ -103,15 +43,10 @@ export class WriteRecorder {
     this.#recordedCommands.add(command)
     if (writes === undefined) for (const { name } of Object.values(databases ?? {})) this.#recordDatabase(name)
     for (const listed of writes ?? []) {
-      const schema = this.#schemas.peek(listed)?.schema ?? null
-      for (const table of this.#byDatabase.get(listed.database.name) ?? [])
-        if (
-          schema === null ||
-          mayShareRows(table, schema) ||
-          mayCascade(table, schema, 'delete') ||
-          mayCascade(table, schema, [...schema.columns.values()])
-        )
-          this.#recordTable(table)
+      const schema = this.#knowledge.schemaOf(listed)
+      // A list should have the tables that cascades reach, but those are easy to forget.
+      for (const table of this.#knowledge.liveTablesIn(listed.database.name))
+        if (schema === null || mayShareRows(table, schema) || mayCascade(table, schema, 'delete')) this.#recordTable(table)
     }
   }
 
@@ -151,8 +86,11 @@ export class WriteRecorder {
   /** Returns the keys that carry the change. */
   keys(): string[] {
     const change: Change = { tables: new Map(), values: new Set() }
-    for (const [{ tag }, columns] of this.#written) {
-      change.tables.set(tag, change.tables.has(tag) ? [] : [...columns].map((column) => column.tag))
+    for (const [table, columns] of this.#written) {
+      change.tables.set(
+        table,
+        [...columns].map(({ tag }) => tag),
+      )
       for (const { values } of columns) for (const value of values) change.values.add(value)
     }
     return keysOf(change)
@@ -167,7 +105,7 @@ export class WriteRecorder {
     if (!listsWrites && (hasTriggers || (change !== null && cascadeFrom(schema, change) !== null))) this.#recordDatabase(databaseName)
     const isPredictable = schema.sideEffects === null || anyWriteFallback === null
     const named: Set<CoveredColumn>[] = []
-    for (const table of this.#byDatabase.get(databaseName) ?? []) {
+    for (const table of this.#knowledge.liveTablesIn(databaseName)) {
       if (change !== null && mayCascade(table, schema, change)) this.#recordTable(table)
       else if (isPredictable && table.schema?.identity === schema.identity) named.push(this.#columnsOf(table))
       else if (mayShareRows(table, schema)) this.#recordTable(table)
@@ -176,30 +114,34 @@ export class WriteRecorder {
   }
 
   #recordDatabase(name: string): void {
-    for (const table of this.#byDatabase.get(name) ?? []) this.#recordTable(table)
+    for (const table of this.#knowledge.liveTablesIn(name)) this.#recordTable(table)
   }
 
   #recordTable(table: LiveTable): void {
     this.#columnsOf(table).clear()
   }
 
-  #columnsOf(table: LiveTable): Set<CoveredColumn> {
-    const columns = this.#written.get(table) ?? new Set(table.columns.map(({ name, tag }) => ({ name, tag, values: new Set<Tag>() })))
-    this.#written.set(table, columns)
-    return columns
+  #columnsOf({ tag, columns }: LiveTable): Set<CoveredColumn> {
+    return entryOf(this.#written, tag, () => new Set(columns.map((column) => ({ ...column, values: new Set<Tag>() }))))
   }
 }
 
 function relatedChangeOf({ table, method, isRelated, set, added }: WriteShape): RelatedChange | null {
-  if (!isRelated) return null
-  return method === 'delete' ? method : [...set, ...added, ...table.computed.map((name) => table.schema.columns.get(name) as ColumnSchema)]
+  // ON CONFLICT REPLACE deletes the rows that are in the way.
+  if (method === 'delete' || table.schema.rewritesWrites === true) return 'delete'
+  return isRelated ? [...set, ...added, ...table.computed.map((name) => table.schema.columns.get(name) as ColumnSchema)] : null
 }
 
-/** Equal names count too, because a migration may have replaced the table since its schema was read. */
-const mayShareRows = ({ schema }: LiveTable, written: TableSchema): boolean =>
-  schema === null || schema.name === written.name || schema.identity === written.identity || sharesRows(schema, written)
+/** Only the written schema is certain to be current. A migration may have replaced the live table, or given it a partition. */
+function mayShareRows({ schema }: LiveTable, written: TableSchema): boolean {
+  if (schema === null || written.isView === true || written.hasParent === true) return true
+  return schema.name === written.name || schema.identity === written.identity || sharesRows(schema, written)
+}
 
-function mayCascade({ schema }: LiveTable, origin: TableSchema, change: RelatedChange): boolean {
+/** A delete counts as a change of all columns too, because SET NULL may change other rows of its own table. */
+function mayCascade(table: LiveTable, origin: TableSchema, change: RelatedChange): boolean {
+  const { schema } = table
   if (schema === null || schema.foreignKeys.length === 0) return false
-  return (cascadeFrom(origin, change) ?? cascadeInto([schema], origin, change)) !== null
+  if ((cascadeFrom(origin, change) ?? cascadeInto([schema], origin, change)) !== null) return true
+  return change === 'delete' && mayCascade(table, origin, [...origin.columns.values()])
 }

@@ -12,7 +12,6 @@ import { contentOf, liveKeyOf } from '../live/live-key.ts'
 export interface LoadArguments {
   readonly value: unknown
   readonly caller: unknown
-  readonly isInputAsync: boolean
 }
 
 /** If the message has a `cacheKey`, both methods throw 'watch-outdated' for arguments with another key. */
@@ -48,18 +47,16 @@ export class ArgumentSource {
     const { name, definition } = this.#query
     try {
       const caller: unknown = await validateCaller(`query '${name}'`, definition.caller, this.#message.caller, this.#timeoutMs)
-      const value: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(this.#message.input), this.#timeoutMs)
-      return { caller, value: await value, isInputAsync: value instanceof Promise }
+      return { caller, value: await validateInput(`query '${name}'`, definition.input, JSON.parse(this.#message.input), this.#timeoutMs) }
     } catch (error) {
       // Those who share a load get its error, unless the error is known to concern one caller.
       throw this.#message.cacheKey === undefined || (HeadraceError.is(error) && isCallerError(error)) ? error : this.#keyChangedError()
     }
   }
 
-  #hasKey({ value, caller, isInputAsync }: LoadArguments): boolean {
-    if (isLive(this.#query))
-      return liveKeyOf(this.#query, this.#message, caller, isInputAsync ? value : undefined) === this.#message.cacheKey
+  #hasKey({ value, caller }: LoadArguments): boolean {
     try {
+      if (isLive(this.#query)) return liveKeyOf(this.#query, this.#message, value, caller) === this.#message.cacheKey
       return this.#query.definition.key?.(value, { tenant: this.#message.tenant, caller: caller as never }) === this.#message.cacheKey
     } catch {
       return false
@@ -68,7 +65,7 @@ export class ArgumentSource {
 
   #keyChangedError(): HeadraceError {
     const remedy = isLive(this.#query)
-      ? 'Its schemas must give equal results for the same request.'
+      ? 'Its schemas must give equal results for the same request, so take the current time in load.'
       : 'key() must not depend on the process. If it changes its arguments, let it change a copy.'
     return new HeadraceError('watch-outdated', `The key of query '${this.#query.name}' has changed. Open the stream again. ${remedy}`)
   }

@@ -11,7 +11,7 @@ import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
 import { isQueryRejection } from '../../watch/contract.ts'
 import { createIndexAdvisor } from '../costs/index-advice.ts'
-import { runLiveLoad } from '../live/nested-queries.ts'
+import { beginLiveLoad } from '../live/nested-queries.ts'
 import { createReadRecorders, type ReadRecorder } from '../live/read-recorder.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
 import { ArgumentSource, type LoadArguments } from './load-arguments.ts'
@@ -44,6 +44,7 @@ export function createQueryLoader({ name: app, queries, databases }: Definition,
             })
       let isOver = false
       let recorder: ReadRecorder | undefined
+      const liveLoad = isAppInProcess && isLive(query) ? beginLiveLoad(app, name) : null
       let run: QueryRun | undefined
       let rank = isCalledByRankedRun() ? new RunRank(readers.rankPermits) : null
       const loadOnce = ({ value, caller }: LoadArguments, { database }: QueryRun): unknown => {
@@ -52,7 +53,7 @@ export function createQueryLoader({ name: app, queries, databases }: Definition,
         const databases: Record<string, unknown> = tables === undefined ? {} : readHandles(query, tables, database, recorder?.record)
         for (const [each, handle] of Object.entries(handles)) databases[each] = database(handle.name)
         const callLoad = (): unknown => load(value, databases as never, identity as never)
-        const call = isAppInProcess && isLive(query) ? () => runLiveLoad(app, name, callLoad) : callLoad
+        const call = liveLoad === null ? callLoad : () => liveLoad.run(callLoad)
         return rank === null ? call() : rank.run(call)
       }
       // The outcome of a lost run is discarded. The next run has a rank, and arguments that no run has changed.
@@ -81,6 +82,7 @@ export function createQueryLoader({ name: app, queries, databases }: Definition,
           isOver = true
           run?.close()
           rank?.end()
+          liveLoad?.end()
         }
         if (isRejection(result)) {
           const detail = String(result.detail ?? `Query '${name}' rejected the request with '${result.code}'.`)

@@ -25,10 +25,13 @@ import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
 import { isCalledByRankedRun } from './run-ranks.ts'
 
-/** The errors that a query itself has thrown, which may come from a cache of the app's own. Each has the `version` of its load. */
-const loadErrors = new WeakMap<HeadraceError, number>()
+/** The errors that a query itself has thrown, which may come from a cache of the app's own. */
+const loadErrors = new WeakSet<HeadraceError>()
 
-const bodyOf = (result: string | LiveResult): string => (typeof result === 'string' ? result : result.body)
+type CachedResult = string | LiveResult
+type IsStale = (result: CachedResult) => boolean
+
+const bodyOf = (result: CachedResult): string => (typeof result === 'string' ? result : result.body)
 
 export class Queries implements QuerySource {
   readonly recent = new RecentQueries(performance.now())
@@ -99,7 +102,7 @@ export class Queries implements QuerySource {
     const caller = (validatedCaller instanceof Promise ? await this.#countValidation(validatedCaller) : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
     const input: unknown = checked instanceof Promise ? await this.#countValidation(checked) : checked
-    if (definition.key === undefined) return liveKeyOf(query, message, caller, checked instanceof Promise ? input : undefined)
+    if (definition.key === undefined) return liveKeyOf(query, message, input, caller)
     const key = definition.key(input, { tenant: message.tenant, caller })
     if (typeof key !== 'string') {
       discardPromise(key)
@@ -120,7 +123,7 @@ export class Queries implements QuerySource {
     })
   }
 
-  #loadShared(query: AnyQuery, message: QueryMessage): Promise<string | LiveResult> {
+  #loadShared(query: AnyQuery, message: QueryMessage): Promise<CachedResult> {
     const timeoutMs = this.#timeoutOf(query)
     if (!isLive(query)) return this.#loader.load(message, timeoutMs)
     return this.#live.load(() => this.#loader.load({ ...message, withReads: true }, timeoutMs))
@@ -194,8 +197,8 @@ export class Queries implements QuerySource {
     }
   }
 
-  async #resolve(query: AnyQuery, message: QueryMessage, firstArrivedAt?: number): Promise<string> {
-    const { definition, name } = query
+  async #resolve(query: AnyQuery, message: QueryMessage): Promise<string> {
+    const { name } = query
     const timeoutMs = this.#timeoutOf(query)
     // Only a load shows whether the result for a cached caller comes from another partition.
     if (!isCached(query) || message.cachedCaller !== undefined) return this.#loader.load(message, timeoutMs)
@@ -203,41 +206,44 @@ export class Queries implements QuerySource {
     const freshness = this.waitUntilFresh(`query '${name}'`, timeoutMs)
     if (freshness !== null) await freshness
     if (this.isBypassed(key)) return this.#loader.load(message, timeoutMs)
-    const arrivedAt = firstArrivedAt ?? this.#live.version
-    const isStale = (result: string | LiveResult): boolean =>
-      typeof result !== 'string' && result.version < arrivedAt && this.#live.isStale(result)
+    const { version } = this.#live
+    const isStale: IsStale = (result) => typeof result !== 'string' && result.version < version && this.#live.isStale(result)
     if (isLive(query)) this.#cache.dropIf(name, key, isStale)
+    if (!isCalledByRankedRun()) return this.#getShared(query, message, key, isStale)
     // A shared load lacks the caller's rank, so it might wait for the caller's connection.
-    if (isCalledByRankedRun()) {
-      const cached = this.#cache.peek<string | LiveResult>(name, key)
-      return cached === undefined ? this.#loader.load(message, timeoutMs) : bodyOf(cached)
-    }
+    const cached = this.#cache.peek<CachedResult>(name, key)
+    return cached === undefined ? this.#loader.load(message, timeoutMs) : bodyOf(cached)
+  }
+
+  /** The shared load of a live query may have begun before a write that the caller must see. The next load begins after the call. */
+  async #getShared(query: AnyQuery, message: QueryMessage, key: string, isStale: IsStale): Promise<string> {
+    const { definition, name } = query
+    const timeoutMs = this.#timeoutOf(query)
     const options = { hardTimeoutMs: timeoutMs, loadTimeoutMs: timeoutMs, ttlMs: definition.ttlMs ?? resultTtlMsDefault }
+    const endsAt = performance.now() + timeoutMs
     let isOwnLoad = false
-    const load = (): Promise<string | LiveResult> => {
+    const load = (): Promise<CachedResult> => {
       isOwnLoad = true
-      const { version } = this.#live
       return this.#loadShared(query, { ...message, cacheKey: key }).catch((error: unknown) => {
-        if (HeadraceError.is(error)) loadErrors.set(error, version)
+        if (HeadraceError.is(error)) loadErrors.add(error)
         throw error
       })
     }
-    try {
-      // A live load may have begun before a write that this caller must see. The next load begins after the caller's arrival.
-      for (;;) {
-        const result = await this.#cache.get(name, key, load, options)
+    for (let isFirst = true; ; isFirst = false) {
+      try {
+        const remaining = isFirst ? options : { ...options, hardTimeoutMs: Math.max(1, Math.ceil(endsAt - performance.now())) }
+        const result = await this.#cache.get(name, key, load, remaining)
         if (!isStale(result)) return bodyOf(result)
         this.#cache.dropIf(name, key, isStale)
+      } catch (error) {
+        if (!HeadraceError.is(error)) throw error
+        // The key has changed, or the shared load has refused another caller.
+        if (error.code === 'watch-outdated' || (!isOwnLoad && isCallerError(error))) return this.#loader.load(message, timeoutMs)
+        // The reads of a failed load are unknown, so any write may have removed the cause.
+        if (isLive(query) && isFirst && !isOwnLoad && performance.now() < endsAt) continue
+        if (error.code !== 'cache-load-timeout' || loadErrors.has(error)) throw error
+        throw new HeadraceError('query-timeout', `The query '${name}' did not finish within ${timeoutMs} ms.`)
       }
-    } catch (error) {
-      if (!HeadraceError.is(error)) throw error
-      // The key has changed, or the shared load has refused another caller.
-      if (error.code === 'watch-outdated' || (!isOwnLoad && isCallerError(error))) return this.#loader.load(message, timeoutMs)
-      // The reads of a failed load are unknown, so any later write may have removed the cause.
-      if (isLive(query) && error.code !== 'query-timeout' && (loadErrors.get(error) ?? arrivedAt) < arrivedAt)
-        return this.#resolve(query, message, arrivedAt)
-      if (error.code !== 'cache-load-timeout' || loadErrors.has(error)) throw error
-      throw new HeadraceError('query-timeout', `The query '${name}' did not finish within ${timeoutMs} ms.`)
     }
   }
 

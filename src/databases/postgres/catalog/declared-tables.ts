@@ -35,7 +35,7 @@ const callsOwnFunction = (objects: string): string =>
 
 /** True unless the source of the function `f` shows that it writes no row. The extension `moddatetime` only sets a column. */
 const functionMayWrite = String.raw`case (select lanname from pg_language where oid = f.prolang)
-  when 'plpgsql' then f.prosrc ~* '\m(insert|update|delete|merge|execute|call)\M(?!'')'
+  when 'plpgsql' then f.prosrc ~* '\m(insert|update|delete|merge|truncate|refresh|copy|execute|call)\M(?!'')'
     or exists (select from pg_proc g where g.oid >= 16384 and g.prorettype <> 'trigger'::regtype and strpos(lower(f.prosrc), lower(replace(g.proname, '"', '""'))) > 0)
   else f.oid >= 16384 and f.prosrc <> 'moddatetime' end`
 
@@ -140,7 +140,7 @@ const describeQuery = (
   name: string,
   forAnyRole: boolean,
 ): string => `${describeStart}, t.oid, 'version', ${versionSql}, 'triggersVersion', ${triggersVersionSql},
-  'descendants', oids[2:], 'hasInheritors', relkind <> 'p' and cardinality(oids) > 1,
+  'hasParent', exists (select from pg_inherits where inhrelid = t.oid), 'descendants', oids[2:], 'hasInheritors', relkind <> 'p' and cardinality(oids) > 1,
   'isUtf8', current_setting('server_encoding') = 'UTF8',
   'columns', array(select json_build_object('name', attname, 'type', format_type(atttypid, atttypmod), 'isNotNull', attnotnull or typtype = 'd',
       'defaultSql', case attidentity when 'a' then '${alwaysIdentity}' when 'd' then 'identity' else coalesce(pg_get_expr(adbin, adrelid), typdefault) end,
@@ -221,6 +221,7 @@ interface TableDescription {
   readonly rewritesWrites: boolean
   readonly needsFallback: boolean
   readonly needsOrder: boolean
+  readonly hasParent?: boolean
   readonly hasRowSecurity: boolean
   readonly bypassesRowSecurity: boolean
   readonly hidesRows: boolean
@@ -278,6 +279,7 @@ export const tableCatalog: TableCatalog = {
       identity,
       version: sideEffects !== null || cascades !== null ? version + table.triggersVersion : version,
       descendants,
+      hasParent: table.hasParent === true,
       changesSettings: table.changesSettings === true,
       readHasEffects: table.readHasEffects === true,
       readsLastId: readsLastId(columns, checks),

@@ -27,7 +27,7 @@ export async function startHall(engine: Engine) {
     insert into seat values (11, 1, 1, 10), (12, 1, 2, 10), (21, 2, 1, 10);
     ${logTrigger[engine]}`,
   )
-  const keyed = (name: string, key = 'id') => table<Record<string, unknown>>(handle, name).key(key)
+  const keyed = (name: string, key = 'id') => table<Record<string, number | string>>(handle, name).key(key)
   const live = { seat: keyed('seat'), person: keyed('person', 'name'), log: keyed('log') }
   const tables = { ...live, event: keyed('event'), note: keyed('note'), other: keyed('other') }
   const steps: Step[] = []
@@ -64,6 +64,8 @@ export async function startHall(engine: Engine) {
   )
   const write = (step: Step, form: keyof typeof commands = 'tables') =>
     app.submit(commands[form] as typeof commands.tables, steps.push(step) - 1)
+  // The first batch starts to read the schemas, and does not wait long for them.
+  await write(() => {})
   const readAll = async (names: string[]): Promise<string[]> => {
     loads.length = 0
     for (const name of names) expect(await app.query(cached, name), name).toEqual(await app.query(fresh, name))

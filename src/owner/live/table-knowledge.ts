@@ -1,0 +1,101 @@
+/**
+ * What an owner knows about the live tables, and about the tables that commands list in `writes`. Until it has read a
+ * table's schema, any write to the database may change that table.
+ *
+ * On a server, the schemas are read beside the batches, because another program's lock on a live table must not stop the
+ * commands on other tables.
+ */
+import type { Definition } from '../../app/definition.ts'
+import type { ReadDatabase } from '../../databases/contract.ts'
+import { serverDatabaseOf } from '../../databases/server-database.ts'
+import type { TableSchema } from '../../databases/table-contract.ts'
+import type { Batch } from '../../home/contract.ts'
+import { withTimeout } from '../../std/async/timeout.ts'
+import { groupBy } from '../../std/collections/group-by.ts'
+import { type Command, databasesOf } from '../command.ts'
+import type { DeclaredTable } from '../tables/schemas.ts'
+import { LiveSchemas, schemaFreshMs } from './live-schemas.ts'
+import { liveTablesOf } from './live-tables.ts'
+import { type Tag, tableTagOf, tagOf, tagsPerKeyMax } from './tags.ts'
+
+/** The first batch on a database waits this long for the schemas. In milliseconds. */
+const firstWaitMsMax = 2_000
+/** The delay before a schema that could not be read is tried again, in milliseconds. */
+const retryMs = 5_000
+
+export interface LiveTable {
+  readonly tag: Tag
+  readonly schema: TableSchema | null
+  /** The columns that a change may cover. */
+  readonly columns: readonly { readonly name: string; readonly tag: Tag }[]
+}
+
+/** All handles of one database share this. */
+interface KnownDatabase {
+  readonly live: readonly DeclaredTable[]
+  readonly listed: readonly DeclaredTable[]
+  tables: readonly LiveTable[]
+  /** On the monotonic clock. 0 before the first batch, and infinite while the schemas are being read. */
+  dueAt: number
+}
+
+export class TableKnowledge {
+  readonly #schemas: LiveSchemas
+  /** By the name of a handle. Has only the databases with live tables. */
+  readonly #databases = new Map<string, KnownDatabase>()
+
+  constructor({ queries, commands, databases }: Pick<Definition, 'queries' | 'commands' | 'databases'>) {
+    this.#schemas = new LiveSchemas(databases)
+    const listed = new Set([...commands.values()].flatMap(({ options }) => options.writes ?? []))
+    for (const handles of groupBy(databases, serverDatabaseOf).values()) {
+      const isHere = ({ database }: DeclaredTable): boolean => handles.some(({ name }) => name === database.name)
+      const live = liveTablesOf(queries).filter(isHere)
+      const known = { live, listed: [...listed].filter(isHere), tables: live.map(this.#liveTableOf, this), dueAt: 0 }
+      if (live.length > 0) for (const { name } of handles) this.#databases.set(name, known)
+    }
+  }
+
+  get hasLiveTables(): boolean {
+    return this.#databases.size > 0
+  }
+
+  liveTablesIn(database: string): readonly LiveTable[] {
+    return this.#databases.get(database)?.tables ?? []
+  }
+
+  schemaOf(table: DeclaredTable): TableSchema | null {
+    return this.#schemas.peek(table)?.schema ?? null
+  }
+
+  /** Starts to read the schemas that are due. Returns what the batch must wait for. */
+  refresh(batch: Batch, commands: readonly Command[]): Promise<unknown>[] {
+    const waits: Promise<unknown>[] = []
+    for (const name of databasesOf(commands)) {
+      const known = this.#databases.get(name)
+      if (known === undefined || known.dueAt > performance.now()) continue
+      const [isFirst, beside] = [known.dueAt === 0, batch.committed?.(name)]
+      const reading = this.#read(known, beside ?? batch.database(name))
+      if (beside === undefined) waits.push(reading)
+      else if (isFirst) waits.push(withTimeout(reading, firstWaitMsMax, () => undefined))
+    }
+    return waits
+  }
+
+  /** Never rejects. */
+  async #read(known: KnownDatabase, database: ReadDatabase): Promise<void> {
+    known.dueAt = Number.POSITIVE_INFINITY
+    let isComplete = true
+    for (const table of new Set([...known.live, ...known.listed])) {
+      const read = await this.#schemas.read(table, database).catch(() => null)
+      isComplete &&= read !== null && read.schema !== null
+      known.tables = known.live.map(this.#liveTableOf, this)
+    }
+    known.dueAt = performance.now() + (isComplete ? schemaFreshMs : retryMs)
+  }
+
+  #liveTableOf(declared: DeclaredTable): LiveTable {
+    const { schema = null, indexed = [] } = this.#schemas.peek(declared) ?? {}
+    const tag = tableTagOf(declared)
+    return { tag, schema, columns: indexed.slice(0, tagsPerKeyMax - 1).map((name) => ({ name, tag: tagOf(name, tag) })) }
+  }
+}
