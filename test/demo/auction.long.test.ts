@@ -106,6 +106,23 @@ describe.skipIf(noPostgres !== null)(`the auction${skipSuffix(noPostgres)}`, () 
     expect(await app.query(list, { after: uuidOf(0) }, as('ann'))).toBeNull()
   })
 
+  it('sends a new price, a new lot and the end of a lot to a watcher of the list', async () => {
+    const { app, offer, bid } = await openAuction()
+    const lot = await offer({ seconds: 60 })
+    const pages = app.watch(list, {}, as('ann'))[Symbol.asyncIterator]()
+    const prices = async () => ((await pages.next()).value as readonly { price: string }[]).map(({ price }) => price)
+    expect(await prices()).toEqual(['0.10'])
+    await offer()
+    expect(await prices()).toEqual(['0.10', '0.10'])
+    await bid('ann', lot, '1.00')
+    await prices()
+    await bid('bob', lot, '2.00')
+    expect(await prices()).toEqual(['0.10', '1.10'])
+    await app.advance(60_000)
+    expect(await prices()).toEqual(['0.10'])
+    await pages.return?.()
+  })
+
   it.each([
     ['early', 86_400],
     ['late', 10],
