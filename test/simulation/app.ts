@@ -45,6 +45,8 @@ export interface AppShape {
   readonly partitioning: Partitioning | undefined
   readonly queues: Queues | undefined
   readonly extend: AppExtension | undefined
+  /** Adds two queries with `tables`. They are live from this version of the app on, and have keys in earlier versions. */
+  readonly liveSince: number | undefined
 }
 
 /**
@@ -77,7 +79,7 @@ export type AppExtension = (
 }
 
 /** Creates the simulated app. Each higher `version` has one more command, so that a node with the newer version should become the owner. */
-export function makeApp({ layout, partitioning, queues = {}, extend }: AppShape, nodeName: string, version: number): App {
+export function makeApp({ layout, partitioning, queues = {}, extend, liveSince }: AppShape, nodeName: string, version: number): App {
   const { counters, steps, home } = databasesOf(layout, partitioning?.hasShards ? shardServersOf(partitioning.count) : undefined)
   const routeBy: RouteBy = (partitionBy) => (partitioning === undefined ? {} : { partitionBy })
   const add = command('counter.add', {
@@ -176,6 +178,23 @@ export function makeApp({ layout, partitioning, queues = {}, extend }: AppShape,
       return rows.reduce((sum, row) => sum + Number(row['n']), 0)
     },
   })
+  const cachedBy = <Key>(key: Key) => (version >= (liveSince ?? 0) ? { live: true } : { key })
+  const liveCount = query('counter.live', {
+    input: nameInput,
+    tables: { counter: tables.counter },
+    ...cachedBy(({ name }: { name: string }) => name),
+    load: async ({ name }, { counter }) => Number((await counter.get(name))?.n ?? 0),
+  })
+  const liveTotal = query('counter.live-total', {
+    input: z.object({}),
+    tables: { counter: tables.counter },
+    ...cachedBy(() => 'total'),
+    async load(_, { counter }) {
+      const rows = await Promise.all([...keys, tallyKey].map((name) => counter.get(name)))
+      return rows.reduce((sum, row) => sum + Number(row?.n ?? 0), 0)
+    },
+  })
+  const live = liveSince === undefined ? [] : [liveCount, ...(partitioning?.hasShards ? [] : [liveTotal])]
   // This command and this query use no database, so they must work while a database other than home is unavailable.
   const pinged = { input: z.object({}), key: () => 'ping', ...routeBy('tenant') }
   const ping = command('counter.ping', { ...pinged, invalidates: () => ['ping'], run: async () => accept(0) })
@@ -192,7 +211,7 @@ export function makeApp({ layout, partitioning, queues = {}, extend }: AppShape,
     commands: [add, raise, bump, tally, ping, ...versionCommands, ...commands],
     schedules,
     // No query can read the counters of several shards.
-    queries: [count, now, ...(partitioning?.hasShards ? [] : [total]), pong],
+    queries: [count, now, ...(partitioning?.hasShards ? [] : [total]), pong, ...live],
     ...queues,
   })
 }

@@ -104,6 +104,8 @@ export function installSimulatedGlobals(): void {
   }
   Object.assign(globalThis, timers)
   Object.defineProperty(performance, 'now', { value: () => (current === null ? realNow() : current.monotonicMs()) })
+  // Simulated code takes no time, so the pacer of the watchers must see an idle process.
+  Object.defineProperty(performance, 'eventLoopUtilization', { value: () => ({ idle: 0, active: 0, utilization: 0 }) })
   Date.now = () => (current === null ? realDate() : current.wallMs())
   Math.random = () => currentRandom().next()
   Object.assign(crypto, {

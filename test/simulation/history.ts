@@ -12,6 +12,7 @@ import { Disk } from './files/disk.ts'
 import { FollowUps } from './follow-ups/follow-ups.ts'
 import { send } from './http.ts'
 import { FailoverLosses, stepsOf } from './failover-loss.ts'
+import { Watchers } from './live/watchers.ts'
 import { Network } from './net/network.ts'
 import { type MakeApp, Node } from './node.ts'
 import { onLossNotice } from './notices.ts'
@@ -32,7 +33,7 @@ import { QueueComponent } from './queue/queue-component.ts'
 import { rulesOf } from './rules/all.ts'
 import { Sagas } from './sagas/sagas.ts'
 import { Caller } from './workload/caller.ts'
-import { mix, phaseTwoMix } from './workload/requests.ts'
+import { liveMix, mix, phaseTwoMix } from './workload/requests.ts'
 import { errorText, type Violation, World, type WorldOptions } from './world.ts'
 
 const callersMin = 6
@@ -66,7 +67,7 @@ export interface HistoryOptions extends WorldOptions {
   readonly databases?: readonly Layout[]
   /** The components to simulate in addition to the app. Defaults to a random choice. */
   readonly components?: readonly ComponentName[]
-  /** Gives the app partitions. Such an app has one database, and follow-ups unless `components` says otherwise. */
+  /** Gives the app partitions. Such an app has one database, and follow-ups and live queries unless `components` says otherwise. */
   readonly partitioning?: Partitioning | undefined
   /** The number of nodes, if home is on a server. Defaults to two or three. */
   readonly nodes?: number | undefined
@@ -88,7 +89,7 @@ export async function history({
   partitioning,
   nodes: sharedNodesCount,
   databases = lasting === true ? weightedLayouts.filter(isShared) : weightedLayouts,
-  components = lasting === true ? ['none'] : partitioning && ['follow-ups'],
+  components = lasting === true ? ['none'] : partitioning && ['follow-ups', 'live'],
   ...options
 }: HistoryOptions): Promise<History> {
   const world = new World(options)
@@ -125,17 +126,26 @@ export async function history({
   // retry, whichever node is the owner.
   failures.max = hasLastingFaults ? 0 : Number.POSITIVE_INFINITY
   const sagas = enabled.has('sagas') ? new Sagas(world, outside) : null
+  const hasLiveQueries = enabled.has('live')
+  // In some histories, a deployment makes the queries live, so that nodes meet an owner that produces no tags.
+  const liveSince = hasLiveQueries ? Number(shared && world.fork('live since').chance(0.2)) : undefined
   const make: MakeApp = (name, version) =>
-    makeApp({ layout, partitioning, queues: queue?.queues(), extend: followUps?.extension }, name, version)
+    makeApp({ layout, partitioning, queues: queue?.queues(), extend: followUps?.extension, liveSince }, name, version)
   const nodes = Array.from(
     { length: nodesCount },
     (_, n) => new Node(world, outside, n + 1, make, shared ? null : new Disk(outside), partitionCount),
   )
   if (followUps !== null) for (const node of nodes) node.now = followUps.now
-  const actions = [...mix, ...(shared && servers.length > 1 ? phaseTwoMix : []), ...(queue?.actions ?? []), ...(followUps?.actions ?? [])]
+  const actions = [
+    ...mix,
+    ...(shared && servers.length > 1 ? phaseTwoMix : []),
+    ...(hasLiveQueries ? liveMix : []),
+    ...(queue?.actions ?? []),
+    ...(followUps?.actions ?? []),
+  ]
   const callers = Array.from(
     { length: Math.max(callersMin, nodesCount) },
-    (_, n) => new Caller({ world, nodes, rules, mix: actions }, n + 1),
+    (_, n) => new Caller({ world, nodes, rules, mix: actions, hasLiveQueries }, n + 1),
   )
   const wakeCallers = (): void => {
     for (const caller of callers) caller.wakeSoon()
@@ -167,6 +177,7 @@ export async function history({
     rules,
     wakeCallers,
   }
+  const watchers = hasLiveQueries ? new Watchers(context) : null
 
   // A node that starts alone takes all partitions, and gives them away one at a time. With many nodes, that would fill the whole history.
   const startGapMs = nodesCount > 3 ? 0 : 300
@@ -178,11 +189,12 @@ export async function history({
   for (const caller of callers) world.schedule(1_500, caller.process, () => void caller.run())
   world.schedule(3_000, outside, () => {
     followUps?.start()
+    watchers?.start()
     const faultPhase = hasLastingFaults
       ? injectLastingFaults(context, seconds * 1_000)
       : injectFaults(context, names ?? defaultFaults(context), seconds * 1_000)
     faultPhase
-      .then(() => verifyRecovery(context, { queue, sagas, followUps, losses }))
+      .then(() => verifyRecovery(context, { queue, sagas, followUps, losses, watchers }))
       .catch((error: unknown) => world.reportViolation('no-surprise', errorText(error)))
       .finally(() => {
         world.isFinished = true
@@ -202,10 +214,11 @@ interface OptionalParts {
   readonly sagas: Sagas | null
   readonly followUps: FollowUps | null
   readonly losses: FailoverLosses | null
+  readonly watchers: Watchers | null
 }
 
 /** Runs after the faults have stopped. Checks that every caller gets a response, and that all nodes return the same values. */
-async function verifyRecovery(context: SimulationContext, { queue, sagas, followUps, losses }: OptionalParts): Promise<void> {
+async function verifyRecovery(context: SimulationContext, { queue, sagas, followUps, losses, watchers }: OptionalParts): Promise<void> {
   const { world, nodes, servers, rowsOf, homeRows, outside, callers, rules } = context
   world.log('PEACE')
   for (const caller of callers) caller.end()
@@ -228,6 +241,7 @@ async function verifyRecovery(context: SimulationContext, { queue, sagas, follow
   const partitionCount = nodes[0]?.partitionCount ?? 1
   const partitions = partitionCount === 1 ? null : await tracePartitions(context, partitionCount)
   const trace = (await followUps?.end(recoveryMsMax)) ?? null
+  await watchers?.end()
   for (const { name, prepared } of servers)
     for (const branch of prepared.keys()) rules.waited(`${name} for the end of ${branch}`, drainMsMax)
 
@@ -238,13 +252,14 @@ async function verifyRecovery(context: SimulationContext, { queue, sagas, follow
   }
   rules.ended({ steps, counters, serversAhead, emits: queue?.emits === true, runs: sagas?.runs() ?? [], followUps: trace, partitions })
   if (world.violations.length > 0) return
+  const queries = ['counter.count', ...(watchers === null ? [] : ['counter.live'])]
   for (const node of nodes)
-    for (const key of keys) {
+    for (const [query, key] of queries.flatMap((query) => keys.map((key) => [query, key] as const))) {
       const read = { node: node.name, key }
       const since = world.now
       for (;;) {
         rules.readStarted(read)
-        const response = await send(outside, node, { method: 'GET', url: `/queries/counter.count?name=${key}` }, finalResponseMsMax)
+        const response = await send(outside, node, { method: 'GET', url: `/queries/${query}?name=${key}` }, finalResponseMsMax)
         if (response?.status === 200) {
           rules.readFinished(read, Number(response.body))
           break

@@ -15,6 +15,7 @@ import { openNode } from '../../dist/partitions/open-node.js'
 import { openReader } from '../../dist/process/reader.js'
 import { ReaderLink } from '../../dist/process/reader-link.js'
 import type { Random } from '../../dist/std/random.js'
+import { Subscriptions } from '../../dist/watch/subscriptions.js'
 import type { Disk } from './files/disk.ts'
 import { serveHttp } from './net/fetch.ts'
 import { network } from './net/network.ts'
@@ -55,6 +56,7 @@ export class Node implements OwnerHost {
   readonly #outside: Process
   readonly #makeApp: MakeApp
   #link: EdgeLink | null = null
+  #subscriptions: Subscriptions | null = null
   #startCount = 0
   #stopping = false
   #ownerProcess: OwnerProcess | null = null
@@ -77,6 +79,12 @@ export class Node implements OwnerHost {
   get processes(): Process[] {
     const partitions = this.partitions.running.map(({ process }) => process)
     return [this.edge, this.owner, this.reader, ...partitions].filter((process) => process?.alive === true) as Process[]
+  }
+
+  /** The watchers of the edge. Use this property in the edge's process, while the node accepts requests. */
+  get subscriptions(): Subscriptions {
+    this.#subscriptions ??= new Subscriptions(this.#link as EdgeLink, () => ({}) as never)
+    return this.#subscriptions
   }
 
   get #dataDir(): string {
@@ -124,6 +132,7 @@ export class Node implements OwnerHost {
       waitingUnitsMax: 1024 ** 3,
     })
     this.#link = link
+    this.#subscriptions = null
     const served = {
       link,
       apart: false,

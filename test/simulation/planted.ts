@@ -201,6 +201,15 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'sent/confirmation#partitions+follow-ups': [
     ['owner/follow-ups/cross-partition.js', 'return confirmation.promise;', 'confirmation.resolve();'],
   ],
+  // Bug: a live result counts as current from the end of its load, so a write during the load goes unnoticed.
+  'fresh/late-load+live': [['owner/live/live-results.js', 'return { version, reads:', 'return { version: this.version, reads:']],
+  // Bug: an edge keeps a result after its last watcher has left, and sends that result to the next watcher.
+  'watch-order+live': [
+    ['watch/watcher-group.js', 'this.#dependencies.onEmpty(this);', ''],
+    ['watch/watcher-group.js', 'resultId !== undefined && resultId === this.#resultId', 'this.#newest !== null'],
+  ],
+  // Bug: an edge does not poll again after a poll that has waited for a change.
+  'watch-end+live': [['watch/watcher-group.js', 'this.#queuePoll(!waits ||', 'if (!waits) this.#queuePoll(!waits ||']],
   // Bug: the cache asks only the first partition's home for invalidations.
   'fresh#partitions': [['partitions/server-membership.js', 'indexesOf(layout).map(', 'indexesOf(layout).slice(0, 1).map(']],
   // Bug: a partition moves although the loads differ by only one, so placement never settles.
@@ -221,6 +230,7 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'fresh/late-load': ['--faults', 'slowNetwork,stopReader'],
   'fresh/clocks': ['--faults', 'cutFromHome', '--drift'],
   'fresh/failover': ['--faults', 'failover'],
+  'fresh/late-load+live': ['--faults', 'slowNetwork,stopReader'],
   'patience': ['--lasting'],
   'patience/route@home-and-server': ['--lasting'],
   'fenced@home-and-server': ['--faults', 'interruptBatch'],
@@ -246,7 +256,7 @@ export function optionsFor(name: string): string[] {
   const [, databases = 'one-server'] = /@([\w-]+)/.exec(name) ?? []
   const [, component = 'none'] = /\+([\w-]+)/.exec(name) ?? []
   const partitions = name.includes('#partitions') ? ['--partitions', '3', '--nodes', '2'] : []
-  const seconds = component === 'follow-ups' || partitions.length > 0 ? '10' : '20'
+  const seconds = component === 'follow-ups' || component === 'live' || partitions.length > 0 ? '10' : '20'
   return ['--databases', databases, '--beside', component, ...partitions, '--seconds', seconds, ...(extraOptions[name] ?? [])]
 }
 

@@ -60,6 +60,7 @@ const histories = [
   ['one-server', 'events', 32, 1],
   ['home-and-two-servers', 'follow-ups', 6, 1],
   ['one-server', 'follow-ups', 8, 2],
+  ['one-server', 'live', 9, 1],
 ] as const
 
 test.skipIf(serverMissing('postgres') !== null).each(histories)(

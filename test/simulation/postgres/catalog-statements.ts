@@ -15,6 +15,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     identity: String(Buffer.from(name).reduce((sum, byte) => sum + byte, 16_384)),
     version: '1',
     triggersVersion: '#',
+    hasParent: false,
     descendants: [],
     hasInheritors: false,
     isUtf8: true,
@@ -29,8 +30,10 @@ function factsOf(name: string, { key, columns }: AppTable): object {
       namesUserObject: null,
       isDefaultGuarded: false,
       labels: [],
+      isBinary: type === 'int' ? null : true,
       isExact: true,
       indexColumnsMax: column === key ? 1 : 0,
+      hasOnlyGin: column === key ? false : null,
       sequence: null,
     })),
     keys: key === null ? [] : [{ isPrimary: true, isImmediate: true, columns: [key] }],
@@ -43,6 +46,7 @@ function factsOf(name: string, { key, columns }: AppTable): object {
     deferred: null,
     changesSettings: false,
     readHasEffects: null,
+    isView: false,
     rewritesWrites: false,
     needsFallback: false,
     needsOrder: false,
@@ -54,6 +58,17 @@ function factsOf(name: string, { key, columns }: AppTable): object {
   }
 }
 
+const nameIn = (hex: string): string => Buffer.from(hex, 'hex').toString().replaceAll('"', '')
+
+registerParser((text) => {
+  if (!text.startsWith("select to_json(array(select json_build_object('columns'")) return null
+  const name = nameIn(/decode\('(\w+)'/.exec(text)?.[1] ?? '')
+  return nonBlocking(({ server }) => {
+    const { key = null } = server.schema[name] ?? {}
+    return rowsOf('indexes:text', [{ indexes: key === null ? '[]' : `[{"columns" : ["${key}"], "isUnique" : true}]` }])
+  })
+})
+
 registerParser((text) => {
   if (text.startsWith(versionCheck)) {
     // The server names the column after the subquery that a guard has in its ELSE.
@@ -62,7 +77,7 @@ registerParser((text) => {
   }
   const [, hex] = /^select json_build_object\(\n {2}'identity'.*to_regclass\(convert_from\(decode\('(\w+)'/s.exec(text) ?? []
   if (hex === undefined) return null
-  const name = Buffer.from(hex, 'hex').toString().replaceAll('"', '')
+  const name = nameIn(hex)
   return nonBlocking(({ server }) => {
     const table = server.schema[name]
     return rowsOf('facts:text', table === undefined ? [] : [{ facts: JSON.stringify(factsOf(name, table)) }])

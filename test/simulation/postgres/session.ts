@@ -1,6 +1,7 @@
 /**
  * One connection to the simulated PostgreSQL. The session processes the client's messages in order, and tracks the open
- * transaction and its waits. It supports only READ COMMITTED and a single savepoint.
+ * transaction and its waits. It supports only READ COMMITTED and a single savepoint. So a simulated query with `tables`,
+ * which asks for a snapshot, must send all of its reads at once.
  */
 import type { Socket } from '../net/socket.ts'
 import { type Event, world } from '../world.ts'

@@ -22,6 +22,7 @@ import { sameResponse } from './same-response.ts'
 import { shown } from './shown.ts'
 import { eventsDelivered } from './events-delivered.ts'
 import { sagaAtomicity } from './saga-atomicity.ts'
+import { endsAtTruth, neverBack } from './watchers.ts'
 
 export const rules: Readonly<Record<string, MakeRule>> = {
   'durable': durable,
@@ -30,6 +31,8 @@ export const rules: Readonly<Record<string, MakeRule>> = {
   'same-answer': sameResponse,
   'order': order,
   'fresh': fresh,
+  'watch-order': neverBack,
+  'watch-end': endsAtTruth,
   'shown': shown,
   'caught-up': caughtUp,
   'one-owner': oneOwner,
@@ -67,6 +70,8 @@ export function rulesOf(world: World): Required<Rule> {
     refused: (command, code) => unlessLost(command, (rule) => rule.refused?.(command, code)),
     readStarted: (read) => notifyAll((rule) => rule.readStarted?.(read)),
     readFinished: (read, n) => notifyAll((rule) => rule.readFinished?.(read, n)),
+    watched: (watch, n) => notifyAll((rule) => rule.watched?.(watch, n)),
+    watchEnded: (watch, end) => notifyAll((rule) => rule.watchEnded?.(watch, end)),
     eventReceived: (event) => notifyAll((rule) => rule.eventReceived?.(event)),
     waited: (what, faultFreeMs) => notifyAll((rule) => rule.waited?.(what, faultFreeMs)),
     waitedDuringOutage: (what, ms, outage) => notifyAll((rule) => rule.waitedDuringOutage?.(what, ms, outage)),

@@ -18,6 +18,12 @@ export interface Read {
   readonly key: string | null
 }
 
+/** A watcher of the counter of one key. */
+export interface Watch {
+  readonly name: string
+  readonly key: string
+}
+
 /** An event that a consumer has received. It states that the command incremented the counter of its key to `n`. */
 export interface ReceivedEvent {
   /** The id of the event. */
@@ -82,6 +88,9 @@ export interface Rule {
   refused?(command: Command, code: string): void
   readStarted?(read: Read): void
   readFinished?(read: Read, n: number): void
+  watched?(watch: Watch, n: number): void
+  /** Called after the last change, once the watcher has the stored count or has waited very long for it. */
+  watchEnded?(watch: Watch, end: { readonly last: number | null; readonly stored: number; readonly waitedMs: number }): void
   eventReceived?(event: ReceivedEvent): void
   /** Reports how long a request has waited while no fault was active. The request may still be waiting. */
   waited?(what: string, faultFreeMs: number): void

@@ -23,6 +23,7 @@ export interface Workload {
   readonly rules: Required<Rule>
   /** The actions from which callers choose at random. An action that is listed several times is chosen more often. */
   readonly mix: readonly Action[]
+  readonly hasLiveQueries: boolean
 }
 
 /** A request that is in flight. */
@@ -35,6 +36,7 @@ interface Attempt {
 export class Caller {
   readonly world: World
   readonly rules: Required<Rule>
+  readonly hasLiveQueries: boolean
   readonly name: string
   readonly process: Process
   readonly #workload: Workload
@@ -53,6 +55,7 @@ export class Caller {
     this.#workload = workload
     this.world = workload.world
     this.rules = workload.rules
+    this.hasLiveQueries = workload.hasLiveQueries
     this.nodes = workload.nodes
     this.name = `c${number}`
     this.process = this.world.newProcess(this.name, `10.0.1.${number}`)

@@ -17,14 +17,16 @@ async function read(caller: Caller, node: Node, query: string, key: string | nul
   return true
 }
 
-/** Runs, on every node, both cached queries that a change of this counter invalidates. */
+/** Runs, on every node, the cached queries that a change of this counter invalidates. */
 export async function readOnAllNodes(caller: Caller, key: string): Promise<void> {
-  await Promise.all(caller.nodes.flatMap((node) => [read(caller, node, 'counter.count', key), read(caller, node, 'counter.total', null)]))
+  const keyed = (node: Node) => [read(caller, node, 'counter.count', key), read(caller, node, 'counter.total', null)]
+  const live = (node: Node) => [read(caller, node, 'counter.live', key), read(caller, node, 'counter.live-total', null)]
+  await Promise.all([...caller.nodes.flatMap(keyed), ...(caller.hasLiveQueries ? caller.nodes.flatMap(live) : [])])
 }
 
 export const query: Action = async (caller, _, random) => {
   const key = keys[random.zipf(keys.length)] as string
-  const name = random.pick(['counter.count', 'counter.count', 'counter.now'])
+  const name = random.pick(['counter.count', caller.hasLiveQueries ? 'counter.live' : 'counter.count', 'counter.now'])
   caller.waitsFor = `the counter '${key}'`
   if (random.chance(0.3)) await readOnAllNodes(caller, key)
   while (!(await read(caller, caller.node, name, key))) {

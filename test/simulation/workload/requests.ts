@@ -163,5 +163,8 @@ export const mix: readonly Action[] = [
   ...repeat(2, clientQuery),
 ]
 
+/** The further requests of an app with live queries. */
+export const liveMix: readonly Action[] = repeat(5, watchedCommand)
+
 /** The further requests of an app that has several databases and several nodes. */
 export const phaseTwoMix: readonly Action[] = repeat(7, watchedCommand)
