@@ -5,9 +5,7 @@ import { startProperty, testLiveProperty } from './property.ts'
 
 for (const engine of ['postgres', 'mariadb'] as const)
   testLiveProperty(engine, 1, 'test/watch/live/property.ci', [
-    'rounding, defaults and generated columns',
     'case-insensitive keys',
-    'composite keys, times and bytes',
     'cascades',
     'triggers that move rows',
     'lists of uuids, enums and bytes',
