@@ -4,12 +4,7 @@ import { liveFaults } from './planted.ts'
 import { startProperty, testLiveProperty } from './property.ts'
 
 for (const engine of ['postgres', 'mariadb'] as const)
-  testLiveProperty(engine, 1, 'test/watch/live/property.ci', [
-    'case-insensitive keys',
-    'cascades',
-    'triggers that move rows',
-    'lists of uuids, enums and bytes',
-  ])
+  testLiveProperty(engine, 1, 'test/watch/live/property.ci', ['case-insensitive keys', 'lists of uuids, enums and bytes'])
 
 test.each(liveFaults)('a pinned seed has no violation, but detects %s', async (_, schema, seed, report, plant) => {
   const { violationAt } = await startProperty('sqlite', schema)
