@@ -64,7 +64,7 @@ export function cacheStatistics(observation: Observation | null, run: CacheRun):
   const { first, last } = observation
   if (first.process !== last.process)
     return notMeasured('The cache is not measured: the node restarted during the run, or several nodes share its address.')
-  if (ttlMs === null) return notMeasured('The query has no key, so its answers are not cached: every read is a load.')
+  if (ttlMs === null) return notMeasured('The query has no key and is not live, so its answers are not cached: every read is a load.')
   const seconds = (last.at - first.at) / 1_000
   const delta = (read: (cache: CacheSample) => number): number => read(last.cache) - read(first.cache)
   const gets = delta((cache) => cache.hits + cache.misses)

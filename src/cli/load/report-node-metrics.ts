@@ -27,7 +27,7 @@ export function printCache(terminal: Terminal, statistics: CacheStatistics, cach
         formatOptional(predicted?.loadsAvoidedPerSecond, formatRate),
       ],
       ['time per load', formatDuration(measured.loadMs), ''],
-      ['invalidations per second', formatRate(measured.floorsRaisedPerSecond), '', 'through invalidates'],
+      ['invalidations per second', formatRate(measured.floorsRaisedPerSecond), '', 'by commands'],
     ])
     const facts = [
       keys === null ? '' : `${formatCount(keys)} different keys`,
