@@ -1,12 +1,13 @@
 /**
  * Carries the watches of one client in as few streams as possible. A member is a watch that has a ticket for its query
- * (see `watch/ticket.ts`). Members with the same headers share a stream, and members with the same URL share an entry.
+ * (see `watch/ticket.ts`). Members of the same caller share a stream unless their own headers differ, and members with the same URL share an entry.
  *
  * A node keeps no session, so a stream is opened again with the whole list when its members change. A new member
  * therefore never gets a result that is older than the member. If an entry or the stream ends, the member's own loop
  * decides what happens next.
  */
-import { problemOf } from './problem-document.ts'
+import type { StreamEvent } from './event-stream.ts'
+import { isFromHeadrace, problemOf } from './problem-document.ts'
 import { isRetryableStatus } from './retry-loop.ts'
 import type { Call } from './send-and-wait.ts'
 import type { Fetch } from './single-request.ts'
@@ -20,8 +21,13 @@ const listBytesMax = 7_000
 const entryBytes = 62
 /** Changes within this time share one request, in milliseconds. */
 const coalesceMs = 10
-/** The longest time that a change waits for further tickets, and for the first results of the open stream. In milliseconds. */
-const settleMsMax = 500
+/** How long a change waits for further tickets, and for the first results of the open stream. In milliseconds. */
+const settleMsMin = 500
+/** The wait for results doubles up to this time while it is too short. Frequent changes would otherwise starve a slow query. */
+const settleMsMax = 16_000
+
+/** The client's own headers do not count as a watch's, because they may have a new request id each time. */
+type WatchCall = Call & { readonly hasOwnHeaders: boolean }
 
 interface Member {
   /** The end of the query's URL, escaped. */
@@ -50,10 +56,10 @@ export class SharedStreams {
    * Like `readStream`, but requests a ticket, and then reads from a shared stream. A node of an earlier release sends
    * results in place of the ticket. `newest` is the result that the watch already has.
    */
-  async read(url: string, path: string, call: Call, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
+  async read(url: string, path: string, call: WatchCall, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
     const target = encodeURIComponent(path.slice('/queries/'.length))
     if (target.length + entryBytes > listBytesMax) return readStream(this.fetch, url, path, call, onResult)
-    let ticket: string | undefined
+    let ticket = undefined as StreamEvent | undefined
     let isAwaited = true
     const stopAwaiting = (): void => {
       if (isAwaited) this.awaitedTickets -= 1
@@ -64,12 +70,12 @@ export class SharedStreams {
       stopAwaiting()
       onResult(result)
     }
-    const end = await readStream(this.fetch, url, path, call, onOwnResult, (text) => (ticket = text))
+    const end = await readStream(this.fetch, url, path, call, onOwnResult, (event) => (ticket = event))
     stopAwaiting()
     if (ticket === undefined || call.signal?.aborted === true) return end
-    const headers = JSON.stringify(Object.entries(call.headers).sort())
-    const stream = [...this.streams].find((each) => each.headers === headers && each.hasRoomFor(target)) ?? new SharedStream(this, headers)
-    const fields = { target, ticket, url, call, newest, isAnswered: false, onResult }
+    const sender = JSON.stringify([ticket.id, call.hasOwnHeaders && Object.entries(call.headers).sort()])
+    const stream = [...this.streams].find((each) => each.sender === sender && each.hasRoomFor(target)) ?? new SharedStream(this, sender)
+    const fields = { target, ticket: ticket.data, url, call, newest, isAnswered: false, onResult }
     return new Promise((resolve) => {
       const leave = (): void => {
         member.end(end)
@@ -90,7 +96,7 @@ export class SharedStreams {
 }
 
 class SharedStream {
-  readonly headers: string
+  readonly sender: string
   readonly #all: SharedStreams
   /** The members by their target. */
   readonly #entries = new Map<string, Set<Member>>()
@@ -98,11 +104,12 @@ class SharedStream {
   #open: { readonly controller: AbortController; readonly entries: readonly Set<Member>[] } | null = null
   /** The member that has joined last. Its node has responded most recently, so the stream goes there. */
   #latest: Member | undefined
+  #settleMs = settleMsMin
   #timer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(all: SharedStreams, headers: string) {
+  constructor(all: SharedStreams, sender: string) {
     this.#all = all
-    this.headers = headers
+    this.sender = sender
     all.streams.add(this)
   }
 
@@ -136,8 +143,12 @@ class SharedStream {
     this.#timer = setTimeout(() => {
       this.#timer = undefined
       const isOpening = this.#open?.entries.some((members) => [...members].some(({ isAnswered }) => !isAnswered))
-      if ((isOpening === true || this.#all.awaitedTickets > 0) && performance.now() - since < settleMsMax) this.reopenSoon(since)
-      else void this.#reopen()
+      const waitMs = isOpening === true ? this.#settleMs : this.#all.awaitedTickets > 0 ? settleMsMin : 0
+      const waitedMs = performance.now() - since
+      if (waitedMs < waitMs) return this.reopenSoon(since)
+      if (isOpening === true) this.#settleMs = Math.min(settleMsMax, 2 * this.#settleMs)
+      else if (waitedMs < settleMsMin) this.#settleMs = settleMsMin
+      void this.#reopen()
     }, coalesceMs)
   }
 
@@ -178,6 +189,9 @@ class SharedStream {
 function endMember(member: Member, end: StreamEnd): void {
   const problem = problemOf(end)
   const status = end.status === 200 ? Number(problem?.['status']) : end.status
-  const isRefused = !member.isAnswered && status >= 400 && status < 500 && !isRetryableStatus(status)
-  member.end({ ...end, isDeclined: end.isDeclined ?? isRefused, isBroken: problem === null })
+  const isOutdated = problem?.code === 'watch-outdated'
+  const mayBeFinal = status < 500 || (member.newest === null && isFromHeadrace(end))
+  const isRefused = !member.isAnswered && status >= 400 && mayBeFinal && !isRetryableStatus(status)
+  const isDeclined = end.isDeclined ?? isRefused
+  member.end({ ...end, isDeclined, isBroken: isOutdated || !(isDeclined || isFromHeadrace(end)) })
 }

@@ -63,7 +63,7 @@ export class WatchStore<Result> {
     const [before, result] = [this.snapshot, this.newest?.value as Result | undefined]
     if (before.status === status && before.error === error && before.result === result) return
     this.snapshot = { status, result, error } as WatchSnapshot<Result>
-    for (const { listener } of this.#listeners) {
+    for (const { listener } of [...this.#listeners]) {
       try {
         listener()
       } catch (thrown) {

@@ -28,7 +28,7 @@ export interface StreamEnd extends Reply {
   readonly isPoll?: boolean
   /** True if a shared stream has not accepted the watch. The next attempt can follow at once. */
   readonly isDeclined?: boolean
-  /** True if a shared stream has failed without a problem document. */
+  /** True if a shared stream has failed without a refusal by Headrace, or because the ticket is outdated. */
   readonly isBroken?: boolean
 }
 
@@ -58,11 +58,11 @@ export function readStream(
   path: string,
   call: Call,
   onResult: (result: WatchResult) => void,
-  onTicket?: (ticket: string) => void,
+  onTicket?: (ticket: StreamEvent) => void,
 ): Promise<StreamEnd> {
   const onEvents = (events: readonly StreamEvent[], { ended, mayStayOpen }: OpenStream): StreamEnd | undefined => {
     const [result, problem, ticket] = ['message', 'problem', 'ticket'].map((name) => events.filter(({ type }) => type === name).pop())
-    if (ticket !== undefined) onTicket?.(ticket.data)
+    if (ticket !== undefined) onTicket?.(ticket)
     if (result !== undefined) onResult(resultOf(result))
     if (problem !== undefined) return ended({ status: 200, text: problem.data })
     if (result === undefined || mayStayOpen()) return undefined

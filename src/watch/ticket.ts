@@ -26,7 +26,12 @@ export async function issueTicket(watch: WatchRequest, message: QueryMessage, ti
 export async function checkTicket(watch: WatchRequest, message: QueryMessage, ticket: string): Promise<void> {
   const issuedAt = Number.parseInt(ticket, 36)
   const isRecent = Math.abs(Date.now() - issuedAt) <= ticketMsMax
-  const [given, expected] = [Buffer.from(ticket), Buffer.from((isRecent && (await issueTicket(watch, message, issuedAt))) || '')]
+  // Only the query's own URL may tell why a schema refuses the request.
+  const hide = (error: unknown): undefined => {
+    if (HeadraceError.is(error) && error.retryable) throw error
+  }
+  const signed = isRecent ? await issueTicket(watch, message, issuedAt).catch(hide) : undefined
+  const [given, expected] = [Buffer.from(ticket), Buffer.from(signed ?? '')]
   if (given.length === 0 || given.length !== expected.length || !timingSafeEqual(given, expected))
     throw new HeadraceError('watch-outdated', "The ticket is not valid. Request a new ticket at the query's own URL.")
 }

@@ -20,7 +20,7 @@ import { EventResponse, randomRetryMs, type ResponseHost, resultFrame } from './
 /** No query can have this name. The path is that of a query, so that balancers treat the request as a watcher. */
 export const sharedName = '_shared'
 const entriesMax = 100
-/** The number of entries that are admitted at a time, so that one request cannot occupy all identity checks. */
+/** The number of entries that are identified at a time, so that one request cannot occupy all identity checks. */
 const admittingMax = 8
 /** A ticket, a digest, and the end of a query's URL, which cannot leave the route of the queries. */
 const entryPattern = /^([\w.-]+),([\w-]*),([a-z][\w.-]*(?:\?[!"$-~]*)?)$/
@@ -101,17 +101,18 @@ export class SharedStream extends EventResponse<SharedHost> {
 
   async #admitEach(waiting: Iterable<Entry>): Promise<void> {
     for (const entry of waiting) {
-      try {
-        const message = await entry.identify()
-        await this.host.checkTicket(message, entry.ticket)
-        if (!this.#entries.has(entry)) return
-        const subscribe = (): Entry => Object.assign(entry, { subscription: this.host.subscriptions.add(message, entry) })
-        this.host.acquireEntry(message.tenant, this, subscribe)
-      } catch (error) {
-        if (!this.#entries.has(entry)) return
-        this.end(entry, asHeadraceError(error))
-      }
+      if (!this.#entries.has(entry)) return
+      const identified = entry.identify()
+      // The rest is not awaited, because a slow schema or an unavailable partition must not hold up the other entries.
+      detach(identified.then((message) => this.#admit(entry, message)).catch((error: unknown) => this.end(entry, asHeadraceError(error))))
+      await Promise.allSettled([identified])
     }
+  }
+
+  async #admit(entry: Entry, message: QueryMessage): Promise<void> {
+    await this.host.checkTicket(message, entry.ticket)
+    if (!this.#entries.has(entry)) return
+    this.host.acquireEntry(message.tenant, this, () => Object.assign(entry, { subscription: this.host.subscriptions.add(message, entry) }))
   }
 
   send(entry: Entry, result: Result): void {

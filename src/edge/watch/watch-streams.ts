@@ -7,6 +7,7 @@ import { forward } from '../../link/forward.ts'
 import { addWatchMetrics } from '../../observe/watch-metrics.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { digestOf } from '../../std/hash.ts'
 import { Subscriptions } from '../../watch/subscriptions.ts'
 import { checkTicket, issueTicket } from '../../watch/ticket.ts'
 import type { IdentityCache } from '../admission/identity-cache.ts'
@@ -38,6 +39,10 @@ const wantsTicket = /;\s*ticket=1\b/
 
 /** Repeats the access check of a request. With a `target`, checks the same request for another query (see `CheckAccess`). */
 type Recheck = (target?: string) => Promise<QueryMessage>
+
+/** A client's `fetch` may add another user's credentials to each request. This tells the client which watches may share a stream. */
+const callerIdOf = ({ raw }: Request, { tenant, caller }: Sender): string =>
+  digestOf(JSON.stringify([tenant, caller, raw.headers.authorization]))
 
 export interface WatchStreamsDependencies {
   readonly served: ServedApp
@@ -108,7 +113,8 @@ export class WatchStreams implements StreamHost, SharedHost {
       const message = await this.messageOf(request)
       const ticket = wantsTicket.test(request.raw.headers.accept ?? '') ? await issueTicket(this.#watch, message) : undefined
       if (isGone()) return
-      if (ticket !== undefined) return void withHeaders(reply).send(`event: ticket\ndata: ${ticket}\n\n`)
+      if (ticket !== undefined)
+        return void withHeaders(reply).send(`event: ticket\ndata: ${ticket}\nid: ${callerIdOf(request, message)}\n\n`)
       this.#slots.acquire(message.tenant, () => new WatchStream(this, message, reply, connection, recheck))
       this.#updateConnectionLimit()
     } catch (error) {

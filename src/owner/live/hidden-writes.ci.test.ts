@@ -1,16 +1,16 @@
 /** Tests writes that reach a live table by a way that the command does not name. */
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step } from '../../../test/support/tables.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { accept, command, type Decision, defineApp, query, table } from '../../index.ts'
 
-/** The query reads the table `live`, and the command declares `origin`. */
-async function start(engine: Engine, schema: string, { writes = undefined as string[] | undefined, isOwnHandle = false } = {}) {
+/** The query reads the table `live`, and the command writes `origin`, or `live` if there is no such table. */
+async function start(engine: Engine, schema: string, { writes = undefined as string[] | undefined, isOwnHandle = false, where = {} } = {}) {
   const { handle, runExternal } = await openDatabase(engine, schema)
   const steps: Step[] = []
-  const origin = table<{ id: number }>(handle, isOwnHandle ? 'live' : 'origin')
+  const origin = table<{ id: number }>(handle, schema.includes('origin') ? 'origin' : 'live')
   const write = command('write', {
     input: z.int(),
     key: () => 'all',
@@ -18,9 +18,9 @@ async function start(engine: Engine, schema: string, { writes = undefined as str
     writes: writes?.map((name) => table(handle, name)),
     run: async ({ input, tables }) => ((await steps[input]?.(tables, null)) as Decision | undefined) ?? accept(),
   })
-  const database = isOwnHandle ? postgres('reports', { url: handle.options['url'] as string }) : handle
+  const database = isOwnHandle ? postgres('reports', { url: `${handle.options['url']}?application_name=reports` }) : handle
   const tables = { live: table<{ id: number }>(database, 'live').key('id') }
-  const all = query('all', { input: z.null(), tables, live: 'public', load: (_, { live }) => live.find({}, { limit: 9 }) })
+  const all = query('all', { input: z.null(), tables, live: 'public', load: (_, { live }) => live.find(where, { limit: 9 }) })
   const app = await startForTest(defineApp({ name: 'hidden', dataDir: temporaryFolder(), commands: [write], queries: [all] }))
   const apply = async (step: Step) => expect((await app.submit(write, steps.push(step) - 1)).status).toBe('committed')
   return {
@@ -77,6 +77,25 @@ test('so does a write to a partition that was attached while the app runs', asyn
   await apply(({ origin }) => origin.insert({ id: 1 }))
   await runExternal('alter table live attach partition origin for values from (0) to (9)')
   await expectSeen(insert)
+})
+
+test('so does a cascade that was added while the app was idle', async () => {
+  const { apply, runExternal, expectSeen } = await start('mariadb', `${live}; ${origin}; insert into live values (5)`)
+  await apply(insert)
+  await runExternal('alter table live add foreign key (id) references origin (id) on delete cascade')
+  const now = performance.now.bind(performance)
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 70_000)
+  onTestFinished(() => clock.mockRestore())
+  await expectSeen(({ origin }) => origin.delete(5))
+})
+
+test('so does a write after the collation of a column has changed', async () => {
+  const name = (collation: string): string => `name varchar(9) character set utf8mb4 collate utf8mb4_${collation}`
+  const schema = `create table live (id int primary key, ${name('bin')}, key (name))`
+  const { runExternal, expectSeen } = await start('mariadb', schema, { where: { name: 'Ann' } })
+  await expectSeen(({ origin }) => origin.insert({ id: 1, name: 'Ann' }))
+  await runExternal(`alter table live modify ${name('general_ci')}`)
+  await expectSeen(({ origin }) => origin.insert({ id: 2, name: 'Ann' }))
 })
 
 test("another program's lock on a live table does not stop the commands on other tables", async () => {

@@ -9,7 +9,7 @@ export const liveKeyPrefix = 'live:'
 
 /** Unlike JSON, this text can be made of any value that a schema returns. */
 export const contentOf = (value: unknown): string =>
-  inspect(value, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true })
+  inspect(value, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true, customInspect: false })
 
 /**
  * The outputs of the schemas count beside the message, because a schema may look up something that has changed, such as a
@@ -17,13 +17,17 @@ export const contentOf = (value: unknown): string =>
  */
 export function liveKeyOf({ name, definition }: AnyQuery, message: QueryMessage, input: unknown, caller: unknown): string {
   const isPublic = definition.live === 'public'
-  if (!isPublic && mayHideState(caller, new Set()))
-    throw new HeadraceError(
-      'app-invalid',
-      `Query '${name}' is live, so its caller schema must return plain data, without functions or instances of classes.`,
-    )
+  if (!isPublic) checkComparable(name, 'caller', caller)
   const identity = isPublic ? null : [message.tenant, message.caller, definition.caller === undefined ? null : contentOf(caller)]
   return liveKeyPrefix + digestOf(JSON.stringify([message.input, contentOf(input), identity]))
+}
+
+export function checkComparable(query: string, schema: string, output: unknown): void {
+  if (!mayHideState(output, new Set())) return
+  throw new HeadraceError(
+    'app-invalid',
+    `Query '${query}' is live, so its ${schema} schema must return plain data, without functions or instances of classes.`,
+  )
 }
 
 function mayHideState(value: unknown, seen: Set<unknown>): boolean {

@@ -126,7 +126,7 @@ describe('who shares a result', () => {
     const shared = query('shared', { ...common, caller, live: 'public', load: () => ++state.loads })
     const lookedUp = query('looked-up', {
       ...common,
-      input: z.int().transform(() => state.role),
+      input: z.int().transform(async () => state.role),
       live: 'public',
       load: (role) => role,
     })
@@ -161,6 +161,12 @@ describe('who shares a result', () => {
     expect(await app.query(lookedUp, 1)).toBe('admin')
     state.role = 'guest'
     expect(await app.query(lookedUp, 1)).toBe('guest')
+    for (const last of [0, 1]) {
+      state.role = Buffer.alloc(64).fill(last, 63) as never
+      expect(await app.query(lookedUp, 1)).toEqual(JSON.parse(JSON.stringify(state.role)))
+    }
+    state.role = new (class Document {})() as never
+    await expect(app.query(lookedUp, 1)).rejects.toThrow('its asynchronous input schema must return plain data')
   })
 
   const withGetter = Object.defineProperty({}, 'role', { get: () => 'admin' })

@@ -7,7 +7,7 @@ import type { TableSchema } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { checkLiveSchema, type DeclaredTable } from '../tables/schemas.ts'
 import { type LiveSchema, LiveSchemas } from './live-schemas.ts'
-import { type Equality, type Read, type Tag, tableTagOf, tagOf, valueTagOf } from './tags.ts'
+import { columnTagOf, type Equality, type Read, type Tag, tableTagOf, valueTagOf } from './tags.ts'
 
 /** After this many values, each further read of a run depends on its whole table. */
 const valuesMax = 2_000
@@ -47,7 +47,8 @@ export class ReadRecorder {
     const equalities: Equality[] = []
     for (const { column, operator, values } of conditions) {
       if ((operator !== '=' && operator !== 'in') || this.#valueCount + values.length > valuesMax) continue
-      const [schema, columnTag] = [this.#schemas.get(table)?.columns.get(column), tagOf(column, tableTag)]
+      const schema = this.#schemas.get(table)?.columns.get(column)
+      const columnTag = columnTagOf(tableTag, column, schema)
       const tags = values.map((value) => valueTagOf(schema, columnTag, value))
       if (!tags.includes(null)) equalities.push([columnTag, tags as Tag[]])
     }

@@ -6,7 +6,7 @@
  * commands on other tables.
  */
 import type { Definition } from '../../app/definition.ts'
-import type { ReadDatabase } from '../../databases/contract.ts'
+import type { DatabaseHandle, ReadDatabase } from '../../databases/contract.ts'
 import { serverDatabaseOf } from '../../databases/server-database.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
@@ -16,9 +16,9 @@ import { type Command, databasesOf } from '../command.ts'
 import type { DeclaredTable } from '../tables/schemas.ts'
 import { LiveSchemas, schemaFreshMs } from './live-schemas.ts'
 import { liveTablesOf } from './live-tables.ts'
-import { type Tag, tableTagOf, tagOf, tagsPerKeyMax } from './tags.ts'
+import { type Tag, tableTagOf, columnTagOf, tagsPerKeyMax } from './tags.ts'
 
-/** The first batch on a database waits this long for the schemas. In milliseconds. */
+/** The first batch on a database, and the first after a pause, waits this long for the schemas. In milliseconds. */
 const firstWaitMsMax = 2_000
 /** The delay before a schema that could not be read is tried again, in milliseconds. */
 const retryMs = 5_000
@@ -35,8 +35,16 @@ interface KnownDatabase {
   readonly live: readonly DeclaredTable[]
   readonly listed: readonly DeclaredTable[]
   tables: readonly LiveTable[]
-  /** On the monotonic clock. 0 before the first batch, and infinite while the schemas are being read. */
+  /** On the monotonic clock. Infinite while the schemas are being read. */
   dueAt: number
+}
+
+/** The URLs of one database may have different accounts and parameters. */
+function locationOf(handle: DatabaseHandle): unknown {
+  const location = serverDatabaseOf(handle)
+  if (typeof location !== 'string' || !URL.canParse(location)) return location
+  const { hostname, port, pathname, searchParams } = new URL(location)
+  return [handle.engine, hostname, port, pathname, ...['host', 'port', 'socketPath'].map((name) => searchParams.get(name))].join(' ')
 }
 
 export class TableKnowledge {
@@ -47,10 +55,10 @@ export class TableKnowledge {
   constructor({ queries, commands, databases }: Pick<Definition, 'queries' | 'commands' | 'databases'>) {
     this.#schemas = new LiveSchemas(databases)
     const listed = new Set([...commands.values()].flatMap(({ options }) => options.writes ?? []))
-    for (const handles of groupBy(databases, serverDatabaseOf).values()) {
+    for (const handles of groupBy(databases, locationOf).values()) {
       const isHere = ({ database }: DeclaredTable): boolean => handles.some(({ name }) => name === database.name)
       const live = liveTablesOf(queries).filter(isHere)
-      const known = { live, listed: [...listed].filter(isHere), tables: live.map(this.#liveTableOf, this), dueAt: 0 }
+      const known = { live, listed: [...listed].filter(isHere), tables: live.map(this.#liveTableOf, this), dueAt: Number.NEGATIVE_INFINITY }
       if (live.length > 0) for (const { name } of handles) this.#databases.set(name, known)
     }
   }
@@ -73,7 +81,7 @@ export class TableKnowledge {
     for (const name of databasesOf(commands)) {
       const known = this.#databases.get(name)
       if (known === undefined || known.dueAt > performance.now()) continue
-      const [isFirst, beside] = [known.dueAt === 0, batch.committed?.(name)]
+      const [isFirst, beside] = [performance.now() - known.dueAt > retryMs, batch.committed?.(name)]
       const reading = this.#read(known, beside ?? batch.database(name))
       if (beside === undefined) waits.push(reading)
       else if (isFirst) waits.push(withTimeout(reading, firstWaitMsMax, () => undefined))
@@ -96,6 +104,10 @@ export class TableKnowledge {
   #liveTableOf(declared: DeclaredTable): LiveTable {
     const { schema = null, indexed = [] } = this.#schemas.peek(declared) ?? {}
     const tag = tableTagOf(declared)
-    return { tag, schema, columns: indexed.slice(0, tagsPerKeyMax - 1).map((name) => ({ name, tag: tagOf(name, tag) })) }
+    return {
+      tag,
+      schema,
+      columns: indexed.slice(0, tagsPerKeyMax - 1).map((name) => ({ name, tag: columnTagOf(tag, name, schema?.columns.get(name)) })),
+    }
   }
 }

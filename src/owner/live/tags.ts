@@ -16,9 +16,19 @@ import { liveNameOf } from './live-tables.ts'
 export type Tag = number
 
 /** With 30 bits, a tag is a small integer for V8, and has at most 6 digits in base 36. */
-export const tagOf = (text: string, parent: Tag): Tag => hash53(text, parent) & 0x3fffffff
+const tagOf = (text: string, parent: Tag): Tag => hash53(text, parent) & 0x3fffffff
 
 export const tableTagOf = (table: DeclaredTable): Tag => tagOf(liveNameOf(table), 0)
+
+const samples = ['Aa', 'a ', 'é', '1.0', 1, new Date(1_500)]
+const comparisons = new WeakMap<ColumnSchema, string>()
+
+/** The tag also shows how the column compares some values. After a change of its type or collation, an outdated schema covers nothing. */
+export function columnTagOf(table: Tag, name: string, column: ColumnSchema | undefined): Tag {
+  if (column === undefined) return tagOf(name, table)
+  if (!comparisons.has(column)) comparisons.set(column, JSON.stringify(samples.map((value) => foldedValue(column, value))))
+  return tagOf(name + comparisons.get(column), table)
+}
 
 /** Returns null if only the database can compare the value. */
 export function valueTagOf(column: ColumnSchema | undefined, columnTag: Tag, value: Predicted | undefined): Tag | null {

@@ -12,7 +12,7 @@ import { cascadeFrom, cascadeInto, type RelatedChange } from '../tables/cascades
 import { type Binding, type PredictedRow, sharesRows } from '../tables/declared-table-registry.ts'
 import { rowAfter, type Write, type WriteListener, type WriteShape } from '../tables/row-writes.ts'
 import type { LiveTable, TableKnowledge } from './table-knowledge.ts'
-import { type Change, keysOf, type Tag, valueTagOf } from './tags.ts'
+import { type Change, columnTagOf, keysOf, type Tag, valueTagOf } from './tags.ts'
 
 /** A column with more values in one batch is not covered. */
 const valuesPerColumnMax = 8_192
@@ -107,10 +107,16 @@ export class WriteRecorder {
     const named: Set<CoveredColumn>[] = []
     for (const table of this.#knowledge.liveTablesIn(databaseName)) {
       if (change !== null && mayCascade(table, schema, change)) this.#recordTable(table)
-      else if (isPredictable && table.schema?.identity === schema.identity) named.push(this.#columnsOf(table))
+      else if (isPredictable && table.schema?.identity === schema.identity) named.push(this.#columnsMatching(table, schema))
       else if (mayShareRows(table, schema)) this.#recordTable(table)
     }
     return named
+  }
+
+  #columnsMatching(table: LiveTable, { columns }: TableSchema): Set<CoveredColumn> {
+    const covered = this.#columnsOf(table)
+    for (const column of covered) if (column.tag !== columnTagOf(table.tag, column.name, columns.get(column.name))) covered.delete(column)
+    return covered
   }
 
   #recordDatabase(name: string): void {

@@ -19,7 +19,7 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
 import { isCallerError, isQueryRejection, type LoadedBody, type QuerySource } from '../../watch/contract.ts'
 import { abortable } from '../abortable-wait.ts'
-import { liveKeyOf, liveKeyPrefix } from '../live/live-key.ts'
+import { checkComparable, liveKeyOf, liveKeyPrefix } from '../live/live-key.ts'
 import { type LiveResult, LiveResults } from '../live/live-results.ts'
 import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
@@ -102,6 +102,8 @@ export class Queries implements QuerySource {
     const caller = (validatedCaller instanceof Promise ? await this.#countValidation(validatedCaller) : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
     const input: unknown = checked instanceof Promise ? await this.#countValidation(checked) : checked
+    // Only a lookup can give the same input another meaning, so any other schema may return a URL or a decimal.
+    if (isLive(query) && checked instanceof Promise) checkComparable(name, 'asynchronous input', input)
     if (definition.key === undefined) return liveKeyOf(query, message, input, caller)
     const key = definition.key(input, { tenant: message.tenant, caller })
     if (typeof key !== 'string') {
