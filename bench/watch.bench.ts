@@ -1,7 +1,7 @@
 /**
  * Measures live queries with 10,000 watchers: their lag, their memory, and what they cost the orders. The node runs under
  * `headrace start`, with PostgreSQL a millisecond away. After each turn, every watcher must have the result of a fresh
- * query. The benchmark needs the same programs as distance.bench.ts. BENCH_GROUP selects lag, memory or orders.
+ * query. The benchmark needs the same programs as distance.bench.ts. BENCH_GROUP selects lag, memory, orders or tags.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createClient } from 'headrace/client'
@@ -12,6 +12,7 @@ import { runWrk } from './distance/wrk.ts'
 import { residentBytes } from './embedded/load.ts'
 import { bench, type ContenderFactory, comparison, inLanes, type Round, recordLatencies, type Sample, shared } from './harness.ts'
 import type app from './watch/app.ts'
+import type { Caching } from './watch/app.ts'
 import { openWatchers, stockOf, type Watchers } from './watch/watchers.ts'
 
 requirePrograms()
@@ -19,11 +20,15 @@ requirePrograms()
 const watcherCount = 10_000
 const changesPerSecond = 20
 const appFile = new URL('./watch/app.ts', import.meta.url)
-const node = shared((context) => openOnPostgres(shop(1), startHeadrace(appFile), context))
+const database = { ...shop(1), setupSql: `${shop(1).setupSql}; create table banner (sku text primary key not null)` }
+const nodeWith = (caching: Caching) =>
+  shared((context) => openOnPostgres(database, startHeadrace(appFile, { BENCH_QUERY: caching }), context))
+const nodes = { live: nodeWith('live'), key: nodeWith('key'), other: nodeWith('other'), none: nodeWith('none') }
 
 type Measure = (url: string, watchers: Watchers, keys: number, round: Round) => Promise<Sample>
 
-function withWatchers(count: number, keys: number, measure: Measure): ContenderFactory {
+function withWatchers(count: number, keys: number, measure: Measure, caching: Caching = 'live'): ContenderFactory {
+  const node = nodes[caching]
   return async (context) => {
     const { url } = await node.enter(context)
     return {
@@ -77,6 +82,21 @@ const orders: Measure = async (url, watchers, keys, { quick, signal }) => {
   return { value: perSecond, p50Ms, p99Ms, updateMs: ((performance.now() - startedAt) * watcherCount) / watchers.updates }
 }
 
+/** Returns the mean number of loads that one order causes. */
+const loadsPerOrder: Measure = async (url, watchers, _keys, { quick }) => {
+  const client = createClient<typeof app>({ urls: url })
+  const loadCount = async (): Promise<number> => {
+    await sleep(1_100)
+    const metrics = await (await fetch(`${url}/metrics`)).text()
+    return Number(/^headrace_query_duration_seconds_count\{query="stock.left",ok="true"\} (\d+)/m.exec(metrics)?.[1])
+  }
+  const [before, count] = [await loadCount(), quick ? 5 : 100]
+  for (let index = 1; index <= count; index++) await client.order.tables({ sku: `s${index}`, buyer: 'b1', quantity: 1 })
+  const loads = (await loadCount()) - before
+  if (watchers.updates !== count) throw new Error(`${count} orders have caused ${watchers.updates} updates.`)
+  return { value: loads / count }
+}
+
 /** Each round starts a new node, because a process keeps the memory that earlier watchers have used. */
 function memory(keys: number, environment = {}): ContenderFactory {
   return (context) => ({
@@ -87,7 +107,7 @@ function memory(keys: number, environment = {}): ContenderFactory {
         pid = started.child.pid as number
         return started
       }
-      const { url, close } = await openOnPostgres(shop(1), start, context)
+      const { url, close } = await openOnPostgres(database, start, context)
       try {
         await inLanes(1_000, 8, (index) => stockOf(url, `s${index + 1}`))
         const before = residentBytes(pid)
@@ -118,21 +138,52 @@ export default bench('watch', {
   comparisons: selectComparisons({
     lag: comparison({
       unit: 'ms',
-      contenders: { one: withWatchers(watcherCount, 1, lag), many: withWatchers(watcherCount, 1_000, lag) },
+      contenders: {
+        one: withWatchers(watcherCount, 1, lag),
+        many: withWatchers(watcherCount, 1_000, lag),
+        keyed: withWatchers(watcherCount, 1_000, lag, 'key'),
+      },
       figures: [
         { name: 'one key: longest lag of any watcher', of: 'one', goal: { atMost: 500 } },
         { name: '1,000 keys: p99 of the lag', of: 'many', take: 'p99Ms', goal: { atMost: 10 } },
+        { name: '… with a key in place of live', of: 'keyed', take: 'p99Ms' },
       ],
     }),
     memory: comparison({
       unit: 'KB',
-      contenders: { one: memory(1), many: memory(1_000), fastify: memory(1, { HEADRACE_NO_FAST_PATH: '1' }) },
+      contenders: {
+        one: memory(1),
+        many: memory(1_000),
+        keyed: memory(1_000, { BENCH_QUERY: 'key' }),
+        fastify: memory(1, { HEADRACE_NO_FAST_PATH: '1' }),
+      },
       figures: [
         { name: 'memory of a watcher, one key', of: 'one', goal: { atMost: 12 } },
         { name: '… 1,000 keys', of: 'many', goal: { atMost: 12 } },
+        { name: '… 1,000 keys, with a key in place of live', of: 'keyed' },
         { name: '… one key, through Fastify', of: 'fastify', goal: { atMost: 12 } },
       ],
     }),
     orders: [ordersOn('one key', 1), ordersOn('1,000 keys', 1_000)],
+    tags: [
+      comparison({
+        unit: 'orders/s',
+        contenders: {
+          live: withWatchers(1_000, 1_000, orders),
+          key: withWatchers(1_000, 1_000, orders, 'key'),
+          other: withWatchers(0, 1_000, orders, 'other'),
+          none: withWatchers(0, 1_000, orders, 'none'),
+        },
+        figures: [
+          { name: 'orders beside a live query on their table, against invalidates', ratio: ['live', 'key'], goal: { atLeast: 0.9 } },
+          { name: 'orders beside a live query on another table, against none', ratio: ['other', 'none'], goal: { atLeast: 0.97 } },
+        ],
+      }),
+      comparison({
+        unit: 'loads',
+        contenders: { live: withWatchers(1_000, 1_000, loadsPerOrder) },
+        figures: [{ name: 'loads for an order of one of 1,000 watched products', of: 'live', goal: { atMost: 1 } }],
+      }),
+    ],
   }),
 })
