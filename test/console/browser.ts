@@ -1,11 +1,12 @@
 /** Starts the installed Chromium, and opens a console in it. */
-import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
+import { type Browser, type BrowserContextOptions, chromium, type LaunchOptions, type Page } from 'playwright-core'
 import { programPath } from '../../src/dev-servers/binaries.ts'
 
 export const screens = { wide: { width: 1_440, height: 900 }, narrow: { width: 390, height: 844 } }
 
-export function startBrowser(): Promise<Browser> {
+export function startBrowser(options: LaunchOptions = {}): Promise<Browser> {
   return chromium.launch({
+    ...options,
     executablePath: programPath('chromium'),
     args: [
       '--disable-gpu',

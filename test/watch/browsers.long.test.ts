@@ -1,16 +1,25 @@
-/** Opens the pages of the examples in two Chromium browsers, through nginx as `headrace balance` configures it. */
+/**
+ * Tests watches in Chromium: the pages of the examples, through nginx as `headrace balance` configures it, and a site
+ * that shows the manual's React component.
+ */
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { fastify } from 'fastify'
 import type { Browser, Page } from 'playwright-core'
+import { build } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
+import { z } from 'zod'
 import { startNginx } from '../../src/balance/nginx/engine.ts'
 import { serverMissing } from '../../src/dev-servers/binaries.ts'
+import { headrace } from '../../src/edge/index.ts'
+import { accept, command, defineApp, query } from '../../src/index.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { expectAccessible } from '../console/accessibility.ts'
 import { openTab, screens, startBrowser } from '../console/browser.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
-import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { afterTest, startForTest, temporaryFolder } from '../support/apps.ts'
 
 const missing = serverMissing('chromium') ?? serverMissing('nginx')
 const host = '127.0.0.1'
@@ -105,5 +114,136 @@ describe.skipIf(missing !== null)(`two browsers behind nginx${skipSuffix(missing
     }
     for (const path of ['index.js', 'client/..%2Findex.js', 'client/none.js'])
       expect((await fetch(`${url}/headrace/${path}`)).status).toBe(404)
+  })
+})
+
+/** Bundles a page that renders the manual's component on the server, and hydrates it in strict mode, for three products. */
+async function bundlePage(): Promise<string> {
+  const blocks = readFileSync(join(root, 'docs/integrate/client.md'), 'utf8').split(/^```.*$/m)
+  const input = join(temporaryFolder(), 'page.ts')
+  writeFileSync(
+    input,
+    `import { createClient } from 'headrace/client'
+    import { createElement, StrictMode } from 'react'
+    import { hydrateRoot } from 'react-dom/client'
+    import { renderToString } from 'react-dom/server'
+    const client = (window.client = createClient({ urls: '/' }))
+    ${blocks.find((block) => block.includes("from 'react'"))}
+    const list = (skus) => createElement(StrictMode, {}, ...skus.map((sku) => createElement('p', {}, createElement(Sold, { sku }))))
+    const main = document.querySelector('main')
+    main.innerHTML = window.rendered = renderToString(list(['tea', 'rum', 'gin']))
+    const reactRoot = hydrateRoot(main, list(['tea', 'rum', 'gin']))
+    window.show = (skus) => reactRoot.render(list(skus))
+    addEventListener('pageshow', ({ persisted }) => (window.wasCached = persisted))`,
+  )
+  const { output } = await build({
+    input,
+    platform: 'browser',
+    resolve: { alias: { 'headrace/client': join(root, 'dist/bundle/client/index.js') }, modules: [join(root, 'node_modules')] },
+    write: false,
+  })
+  return output[0].code
+}
+
+const noChromium = serverMissing('chromium')
+
+describe.skipIf(noChromium !== null)(`a site with three watches on each page, over HTTP/1.1${skipSuffix(noChromium)}`, () => {
+  async function openSite() {
+    const units = new Map<string, number>()
+    const input = z.object({ sku: z.string().length(3) })
+    const buy = command('order.buy', {
+      input,
+      key: ({ sku }) => sku,
+      invalidates: ({ sku }) => [sku],
+      run({ input: { sku } }) {
+        units.set(sku, (units.get(sku) ?? 0) + 1)
+        return accept()
+      },
+    })
+    const sold = query('stock.sold', { input, key: ({ sku }) => sku, load: ({ sku }) => units.get(sku) ?? 0 })
+    const app = await startForTest(defineApp({ name: 'shop', commands: [buy], queries: [sold], dataDir: temporaryFolder() }))
+    const [server, script] = [fastify({ forceCloseConnections: true }), await bundlePage()]
+    const streams = { opened: 0, open: 0 }
+    server.addHook('onRequest', async ({ url }, { raw }) => {
+      if (!url.includes('_shared')) return
+      streams.opened += 1
+      streams.open += 1
+      raw.on('close', () => (streams.open -= 1))
+    })
+    server.get('/page.js', (_, reply) => reply.type('text/javascript; charset=utf-8').send(script))
+    server.get<{ Params: { number: string } }>('/page/:number', ({ params: { number } }, reply) =>
+      reply.type('text/html').send(`<a href="${Number(number) + 1}">next</a><main></main><script type="module" src="/page.js"></script>`),
+    )
+    await server.register(headrace, { app })
+    afterTest(() => server.close())
+    // Playwright turns the back/forward cache off. A user's browser has it on.
+    const browser = await startBrowser({ ignoreDefaultArgs: ['--disable-back-forward-cache'] })
+    afterTest(() => browser.close())
+    const context = await browser.newContext({ baseURL: await server.listen({ host, port: 0 }) })
+    const faults: unknown[] = []
+    context.on('weberror', (error) => faults.push(error.error()))
+    context.on('console', (message) => message.type() === 'error' && !/^Failed to load/.test(message.text()) && faults.push(message.text()))
+    onTestFinished(() => expect(faults).toEqual([]))
+    const open = async (): Promise<Page> => {
+      const page = await context.newPage()
+      await page.goto('/page/1')
+      return page
+    }
+    return { open, streams }
+  }
+
+  /** The evaluation fails while the page navigates, and is then repeated. */
+  const expectValue = (page: Page, expression: string, value: unknown) =>
+    expect.poll(() => page.evaluate(expression), { timeout: 20_000 }).toEqual(value)
+  const texts = "[...document.querySelectorAll('p')].map((p) => p.textContent)"
+  const expectTea = (page: Page, units: number) => expectValue(page, texts, [`${units} sold`, '0 sold', '0 sold'])
+  const buyTea = (page: Page) => page.evaluate("client.order.buy({ sku: 'tea' })")
+
+  test("the manual's React component shows results and refusals, from one stream", async () => {
+    const { open, streams } = await openSite()
+    const page = await open()
+    await expectTea(page, 0)
+    expect(await page.evaluate('rendered')).toBe('<p>Loading…</p>'.repeat(3))
+    await buyTea(page)
+    await expectTea(page, 1)
+    expect(streams).toEqual({ opened: 1, open: 1 })
+    await page.evaluate("show(['rum', 'tea', 'coffee'])")
+    await expectValue(page, texts, ['0 sold', '1 sold', expect.stringMatching(/^Failed: /)])
+    await page.evaluate('show([])')
+    await expect.poll(() => streams.open).toBe(0)
+  })
+
+  test('a user follows eight links, and a page from the back/forward cache ends at the truth', async () => {
+    const { open, streams } = await openSite()
+    const page = await open()
+    for (let number = 1; number <= 8; number++) {
+      await expectTea(page, number - 1)
+      await page.click('a', { noWaitAfter: true })
+      await expectValue(page, '[location.pathname, typeof client]', [`/page/${number + 1}`, 'function'])
+      await buyTea(page)
+    }
+    await page.evaluate('history.back()')
+    await expectValue(page, '[location.pathname, wasCached]', ['/page/8', true])
+    await expectTea(page, 8)
+    await expect.poll(() => streams.open).toBe(1)
+  })
+
+  test('a user opens eight tabs, and the first tab ends at the truth when it is shown again', async () => {
+    const { open, streams } = await openSite()
+    // Playwright makes every tab visible.
+    const setVisibility = (page: Page, value: string) =>
+      page.evaluate(`Object.defineProperty(document, 'visibilityState', { value: '${value}', configurable: true })
+        document.dispatchEvent(new Event('visibilitychange'))`)
+    const pages: Page[] = []
+    for (let units = 0; units < 8; units++) {
+      const page = await open()
+      pages.push(page)
+      await expectTea(page, units)
+      await setVisibility(page, 'hidden')
+      await buyTea(page)
+    }
+    await expect.poll(() => streams.open).toBe(0)
+    await setVisibility(pages[0] as Page, 'visible')
+    await expectTea(pages[0] as Page, 8)
   })
 })
