@@ -107,7 +107,6 @@ export function createClient<Of extends App = App>(options: ClientOptions): Clie
       onError,
       signal: options.signal,
       whileHidden: options.whileHidden === true,
-      hasOwnHeaders: options.headers !== undefined,
       prepareCall: (signal) => prepareCall(name, { headers, timeoutMs, signal }),
     }
   }

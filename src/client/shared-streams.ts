@@ -1,6 +1,6 @@
 /**
  * Carries the watches of one client in as few streams as possible. A member is a watch that has a ticket for its query
- * (see `watch/ticket.ts`). Members of the same caller share a stream unless their own headers differ, and members with the same URL share an entry.
+ * (see `watch/ticket.ts`). Members with the same headers and caller share a stream, and members with the same URL share an entry.
  *
  * A node keeps no session, so a stream is opened again with the whole list when its members change. A new member
  * therefore never gets a result that is older than the member. If an entry or the stream ends, the member's own loop
@@ -23,11 +23,14 @@ const entryBytes = 62
 const coalesceMs = 10
 /** How long a change waits for further tickets, and for the first results of the open stream. In milliseconds. */
 const settleMsMin = 500
-/** The wait for results doubles up to this time while it is too short. Frequent changes would otherwise starve a slow query. */
-const settleMsMax = 16_000
+/**
+ * The wait for results doubles while it is too short. A member that needs longer than this gets a stream of its own,
+ * because frequent changes would starve it.
+ */
+const settleMsMax = 2_000
 
-/** The client's own headers do not count as a watch's, because they may have a new request id each time. */
-type WatchCall = Call & { readonly hasOwnHeaders: boolean }
+/** These headers differ for each request, and grant no access. */
+const tracingHeader = /^(traceparent|tracestate|baggage|b3|x-b3-.*|sentry-trace|(x-)?(request|correlation)-id)$/
 
 interface Member {
   /** The end of the query's URL, escaped. */
@@ -56,7 +59,7 @@ export class SharedStreams {
    * Like `readStream`, but requests a ticket, and then reads from a shared stream. A node of an earlier release sends
    * results in place of the ticket. `newest` is the result that the watch already has.
    */
-  async read(url: string, path: string, call: WatchCall, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
+  async read(url: string, path: string, call: Call, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
     const target = encodeURIComponent(path.slice('/queries/'.length))
     if (target.length + entryBytes > listBytesMax) return readStream(this.fetch, url, path, call, onResult)
     let ticket = undefined as StreamEvent | undefined
@@ -73,7 +76,9 @@ export class SharedStreams {
     const end = await readStream(this.fetch, url, path, call, onOwnResult, (event) => (ticket = event))
     stopAwaiting()
     if (ticket === undefined || call.signal?.aborted === true) return end
-    const sender = JSON.stringify([ticket.id, call.hasOwnHeaders && Object.entries(call.headers).sort()])
+    const headers = Object.entries(call.headers).filter(([name]) => !tracingHeader.test(name))
+    // A page has one user, whose cookies keep changing.
+    const sender = JSON.stringify(['document' in globalThis || ticket.id, headers.sort()])
     const stream = [...this.streams].find((each) => each.sender === sender && each.hasRoomFor(target)) ?? new SharedStream(this, sender)
     const fields = { target, ticket: ticket.data, url, call, newest, isAnswered: false, onResult }
     return new Promise((resolve) => {
@@ -142,13 +147,15 @@ class SharedStream {
     if (this.#timer !== undefined || this.#entries.size === 0) return
     this.#timer = setTimeout(() => {
       this.#timer = undefined
-      const isOpening = this.#open?.entries.some((members) => [...members].some(({ isAnswered }) => !isAnswered))
-      const waitMs = isOpening === true ? this.#settleMs : this.#all.awaitedTickets > 0 ? settleMsMin : 0
+      const unanswered = this.#open?.entries.flatMap((members) => [...members].filter(({ isAnswered }) => !isAnswered)) ?? []
+      const isOpening = unanswered.length > 0
+      const waitMs = isOpening ? this.#settleMs : this.#all.awaitedTickets > 0 ? settleMsMin : 0
       const waitedMs = performance.now() - since
       if (waitedMs < waitMs) return this.reopenSoon(since)
-      if (isOpening === true) this.#settleMs = Math.min(settleMsMax, 2 * this.#settleMs)
+      if (waitMs === settleMsMax) for (const member of unanswered) member.end(declined(member))
+      if (isOpening) this.#settleMs = Math.min(settleMsMax, 2 * this.#settleMs)
       else if (waitedMs < settleMsMin) this.#settleMs = settleMsMin
-      void this.#reopen()
+      if (this.#entries.size > 0) this.#reopen().catch(() => undefined)
     }, coalesceMs)
   }
 
@@ -184,6 +191,8 @@ class SharedStream {
     if (!controller.signal.aborted) for (const members of entries) for (const member of members) endMember(member, end)
   }
 }
+
+const declined = ({ url }: Member): StreamEnd => ({ url, status: 200, text: '', retryAfterMs: null, isDeclined: true })
 
 /** A refusal is never final here. It may concern only the ticket or the shared URL, so the query's own URL decides. */
 function endMember(member: Member, end: StreamEnd): void {

@@ -27,7 +27,6 @@ export interface WatchRequest {
   readonly shared: SharedStreams
   readonly signal: AbortSignal | undefined
   readonly whileHidden: boolean
-  readonly hasOwnHeaders: boolean
   /** Resolves the headers for one attempt. */
   readonly prepareCall: (signal: AbortSignal) => Promise<Call>
   readonly onError: ((error: ClientError) => void) | undefined
@@ -125,7 +124,7 @@ export class WatchLoop {
     const longestMs = Math.max(timeoutMs, attemptMsMax)
     const limitMs = nodes.count === 1 ? longestMs : Math.min(longestMs, Math.min(attemptMsMin, timeoutMs / 2) * 2 ** this.#timeouts)
     const sentAt = performance.now()
-    const attempt = { ...call, timeoutMs: limitMs, hasOwnHeaders: this.#request.hasOwnHeaders }
+    const attempt = { ...call, timeoutMs: limitMs }
     let hasResult = false
     const onResult = (result: WatchResult): void => {
       if (!hasResult) nodes.recordSuccess(node, performance.now() - sentAt)
@@ -137,9 +136,9 @@ export class WatchLoop {
     const end = await (isShared
       ? shared.read(node.url, path, attempt, this.#newest, onResult)
       : readStream(shared.fetch, node.url, path, attempt, onResult))
-    if (hasResult || !isShared) this.#sharedFailures = 0
+    if (end.isDeclined === true && end.isBroken !== true) this.#sharedFailures = sharedFailuresMax
+    else if (hasResult || !isShared) this.#sharedFailures = 0
     else if (end.isBroken === true) this.#sharedFailures += 1
-    else if (end.isDeclined === true) this.#sharedFailures = sharedFailuresMax
     if (hasResult) {
       this.#used = [node]
       this.#rounds = 0

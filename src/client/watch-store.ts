@@ -67,8 +67,10 @@ export class WatchStore<Result> {
       try {
         listener()
       } catch (thrown) {
-        // The error is reported as unhandled, and cannot break the stream of other watches.
-        void Promise.reject(thrown)
+        // The error is reported as uncaught, and cannot break the stream of other watches.
+        queueMicrotask(() => {
+          throw thrown
+        })
       }
     }
   }

@@ -76,6 +76,36 @@ test('a slow entry gets its turn although other watches keep coming', async () =
   await poll(slow.result).toBe('anybody')
 })
 
+test('a watch whose load hangs moves to its own stream, and no longer delays new watches', async () => {
+  const [gates, paths] = [new Gates(), [] as string[]]
+  const url = await listen({ load: (name) => (name === 'slow' ? gates.pass('load') : undefined) })
+  const follow = clientOf(url, (url, init) => {
+    if (!init.headers['accept']?.includes('ticket')) paths.push(url.slice(url.indexOf('/queries')))
+    return fetch(url, init)
+  })
+  follow('slow')
+  for (const name of ['a', 'b', 'c', 'd']) await poll(follow(name).result).toBe('anybody')
+  await poll(() => paths).toContain('/queries/who?name=slow')
+  gates.open('load')
+})
+
+test.each(['cookie', 'x-key'])('users whom only a hook tells apart, by %s, do not evict each other', async (header) => {
+  const user = new AsyncLocalStorage<string>()
+  afterTest(() => user.disable())
+  const url = await listen({}, async ({ query, headers }, reply) => {
+    const { name = headers[header] } = query as { name?: string }
+    if (name !== headers[header]) return reply.code(403).send()
+  })
+  const open = new Set<string>()
+  const follow = clientOf(url, (url, init) => {
+    const entry = `${user.getStore()} ${url.includes('ann')} ${url.includes('bob')}`
+    if (!init.headers['accept']?.includes('ticket') && open.add(entry)) init.signal.addEventListener('abort', () => open.delete(entry))
+    return fetch(url, { ...init, headers: { ...init.headers, [header]: String(user.getStore()) } })
+  })
+  for (const name of ['ann', 'bob']) await poll(user.run(name, follow, name).result).toBe('anybody')
+  await poll(() => open.has('ann true false') && open.size).toBe(2)
+})
+
 test('entries whose schemas hang do not hold up another entry', async () => {
   const [gates, state] = [new Gates(), { hangs: false }]
   const follow = clientOf(await listen({ check: async (name) => (state.hangs && name !== 'quick' ? gates.pass('schema') : true) }))

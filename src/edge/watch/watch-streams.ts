@@ -42,7 +42,7 @@ type Recheck = (target?: string) => Promise<QueryMessage>
 
 /** A client's `fetch` may add another user's credentials to each request. This tells the client which watches may share a stream. */
 const callerIdOf = ({ raw }: Request, { tenant, caller }: Sender): string =>
-  digestOf(JSON.stringify([tenant, caller, raw.headers.authorization]))
+  digestOf(JSON.stringify([tenant, caller, raw.headers.authorization, raw.headers.cookie]))
 
 export interface WatchStreamsDependencies {
   readonly served: ServedApp

@@ -7,9 +7,10 @@ import { digestOf } from '../../std/hash.ts'
 
 export const liveKeyPrefix = 'live:'
 
-/** Unlike JSON, this text can be made of any value that a schema returns. */
-export const contentOf = (value: unknown): string =>
-  inspect(value, { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true, customInspect: false })
+const whole = { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true }
+
+/** Unlike JSON, this text can be made of any value that a schema returns. A class's own form shortens a `Buffer`, but reveals a `URL`. */
+export const contentOf = (value: unknown): string => inspect(value, whole) + inspect(value, { ...whole, customInspect: false })
 
 /**
  * The outputs of the schemas count beside the message, because a schema may look up something that has changed, such as a

@@ -130,13 +130,14 @@ describe('who shares a result', () => {
       live: 'public',
       load: (role) => role,
     })
+    const printed = query('printed', { ...common, input: z.int().transform(() => state.role), live: true, load: (role) => String(role) })
     // @ts-expect-error: a public query has no caller
     const prying = query('prying', { ...common, live: 'public', load: (_, __, { caller }) => caller })
     const nesting = query('nesting', { ...common, live: true, load: (): Promise<unknown> => app.query(shared, 1, { caller: { id: 'a' } }) })
     const app = await startForTest(
-      defineApp({ name: 'notes', dataDir: temporaryFolder(), commands: [], queries: [own, shared, lookedUp, prying, nesting] }),
+      defineApp({ name: 'notes', dataDir: temporaryFolder(), commands: [], queries: [own, shared, lookedUp, printed, prying, nesting] }),
     )
-    return { app, state, own, shared, lookedUp, prying, nesting }
+    return { app, state, own, shared, lookedUp, printed, prying, nesting }
   }
 
   test('live: true keeps one for each input, tenant and caller', async () => {
@@ -157,13 +158,17 @@ describe('who shares a result', () => {
   })
 
   test('a result is not kept for an input whose lookup has changed', async () => {
-    const { app, lookedUp, state } = await start()
+    const { app, lookedUp, printed, state } = await start()
     expect(await app.query(lookedUp, 1)).toBe('admin')
     state.role = 'guest'
     expect(await app.query(lookedUp, 1)).toBe('guest')
     for (const last of [0, 1]) {
       state.role = Buffer.alloc(64).fill(last, 63) as never
       expect(await app.query(lookedUp, 1)).toEqual(JSON.parse(JSON.stringify(state.role)))
+    }
+    for (const text of ['a=1', 'a=2']) {
+      state.role = new URLSearchParams(text) as never
+      expect(await app.query(printed, 1)).toBe(text)
     }
     state.role = new (class Document {})() as never
     await expect(app.query(lookedUp, 1)).rejects.toThrow('its asynchronous input schema must return plain data')

@@ -30,7 +30,7 @@ export interface LiveTable {
   readonly columns: readonly { readonly name: string; readonly tag: Tag }[]
 }
 
-/** All handles of one database share this. */
+/** The handles with one URL share this. Another URL may have another search path, so its tables are read through that URL. */
 interface KnownDatabase {
   readonly live: readonly DeclaredTable[]
   readonly listed: readonly DeclaredTable[]
@@ -44,22 +44,35 @@ function locationOf(handle: DatabaseHandle): unknown {
   const location = serverDatabaseOf(handle)
   if (typeof location !== 'string' || !URL.canParse(location)) return location
   const { hostname, port, pathname, searchParams } = new URL(location)
-  return [handle.engine, hostname, port, pathname, ...['host', 'port', 'socketPath'].map((name) => searchParams.get(name))].join(' ')
+  return [
+    handle.engine,
+    hostname,
+    port || (handle.engine === 'mysql' ? 3306 : 5432),
+    pathname,
+    ...['host', 'port', 'socketPath'].map((name) => searchParams.get(name)),
+  ].join(' ')
 }
+
+const isIn = (handles: readonly DatabaseHandle[]) => (table: DeclaredTable) => handles.some(({ name }) => name === table.database.name)
 
 export class TableKnowledge {
   readonly #schemas: LiveSchemas
-  /** By the name of a handle. Has only the databases with live tables. */
-  readonly #databases = new Map<string, KnownDatabase>()
+  /** By the name of a handle. `all` has the entries for all URLs of the handle's database. */
+  readonly #databases = new Map<string, { readonly own: KnownDatabase; readonly all: readonly KnownDatabase[] }>()
 
   constructor({ queries, commands, databases }: Pick<Definition, 'queries' | 'commands' | 'databases'>) {
     this.#schemas = new LiveSchemas(databases)
     const listed = new Set([...commands.values()].flatMap(({ options }) => options.writes ?? []))
-    for (const handles of groupBy(databases, locationOf).values()) {
-      const isHere = ({ database }: DeclaredTable): boolean => handles.some(({ name }) => name === database.name)
-      const live = liveTablesOf(queries).filter(isHere)
-      const known = { live, listed: [...listed].filter(isHere), tables: live.map(this.#liveTableOf, this), dueAt: Number.NEGATIVE_INFINITY }
-      if (live.length > 0) for (const { name } of handles) this.#databases.set(name, known)
+    const live = liveTablesOf(queries)
+    for (const ofDatabase of groupBy(databases, locationOf).values()) {
+      if (!live.some(isIn(ofDatabase))) continue
+      const all: KnownDatabase[] = []
+      for (const handles of groupBy(ofDatabase, serverDatabaseOf).values()) {
+        const here = { live: live.filter(isIn(handles)), listed: [...listed].filter(isIn(handles)) }
+        const own = { ...here, tables: here.live.map(this.#liveTableOf, this), dueAt: Number.NEGATIVE_INFINITY }
+        all.push(own)
+        for (const { name } of handles) this.#databases.set(name, { own, all })
+      }
     }
   }
 
@@ -68,7 +81,7 @@ export class TableKnowledge {
   }
 
   liveTablesIn(database: string): readonly LiveTable[] {
-    return this.#databases.get(database)?.tables ?? []
+    return this.#databases.get(database)?.all.flatMap(({ tables }) => tables) ?? []
   }
 
   schemaOf(table: DeclaredTable): TableSchema | null {
@@ -79,7 +92,7 @@ export class TableKnowledge {
   refresh(batch: Batch, commands: readonly Command[]): Promise<unknown>[] {
     const waits: Promise<unknown>[] = []
     for (const name of databasesOf(commands)) {
-      const known = this.#databases.get(name)
+      const known = this.#databases.get(name)?.own
       if (known === undefined || known.dueAt > performance.now()) continue
       const [isFirst, beside] = [performance.now() - known.dueAt > retryMs, batch.committed?.(name)]
       const reading = this.#read(known, beside ?? batch.database(name))

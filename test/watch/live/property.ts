@@ -130,7 +130,7 @@ export async function startProperty(engine: Engine, name: SchemaName) {
         const violation = await play(seed, results, log)
         return violation && [violation, ...log].join('\n')
       } finally {
-        await Promise.all(results.map(({ watcher }) => watcher?.close()))
+        await Promise.all(results.map(async ({ watcher }) => watcher?.close()))
       }
     },
   }
