@@ -126,10 +126,15 @@ function memory(keys: number, environment = {}): ContenderFactory {
 const ordersOn = (title: string, keys: number) =>
   comparison({
     unit: 'orders/s',
-    contenders: { alone: withWatchers(0, keys, orders), watched: withWatchers(watcherCount, keys, orders) },
+    contenders: {
+      alone: withWatchers(0, keys, orders),
+      watched: withWatchers(watcherCount, keys, orders),
+      keyed: withWatchers(watcherCount, keys, orders, 'key'),
+    },
     figures: [
       { name: `orders on ${title}, without watchers`, of: 'alone' },
       { name: '… with 10,000 watchers, relative to that', ratio: ['watched', 'alone'], goal: { atLeast: 0.75 } },
+      { name: '… the same with a key in place of live', ratio: ['keyed', 'alone'] },
       { name: '… time between two results of a watcher', of: 'watched', take: 'updateMs', unit: 'ms' },
     ],
   })

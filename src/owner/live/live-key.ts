@@ -1,5 +1,5 @@
 /** The cache key of a live result. */
-import { inspect, types } from 'node:util'
+import { inspect, isDeepStrictEqual, types } from 'node:util'
 import type { AnyQuery } from '../../app/query.ts'
 import type { QueryMessage } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -9,8 +9,14 @@ export const liveKeyPrefix = 'live:'
 
 const whole = { depth: 20, maxArrayLength: null, maxStringLength: null, compact: true }
 
-/** Unlike JSON, this text can be made of any value that a schema returns. A class's own form shortens a `Buffer`, but reveals a `URL`. */
-export const contentOf = (value: unknown): string => inspect(value, whole) + inspect(value, { ...whole, customInspect: false })
+/** Unlike JSON, this text can be made of any value that a schema returns. */
+export const contentOf = (value: unknown): string => inspect(value, whole)
+
+/** Most schemas return what they got. Otherwise both forms count, because a class's own form shortens a `Buffer`, but reveals a `URL`. */
+function changeBySchema(text: string, output: unknown): string | null {
+  if (text !== '' && isDeepStrictEqual(output, JSON.parse(text))) return null
+  return contentOf(output) + inspect(output, { ...whole, customInspect: false })
+}
 
 /**
  * The outputs of the schemas count beside the message, because a schema may look up something that has changed, such as a
@@ -19,8 +25,10 @@ export const contentOf = (value: unknown): string => inspect(value, whole) + ins
 export function liveKeyOf({ name, definition }: AnyQuery, message: QueryMessage, input: unknown, caller: unknown): string {
   const isPublic = definition.live === 'public'
   if (!isPublic) checkComparable(name, 'caller', caller)
-  const identity = isPublic ? null : [message.tenant, message.caller, definition.caller === undefined ? null : contentOf(caller)]
-  return liveKeyPrefix + digestOf(JSON.stringify([message.input, contentOf(input), identity]))
+  const identity = isPublic
+    ? null
+    : [message.tenant, message.caller, definition.caller === undefined ? null : changeBySchema(message.caller, caller)]
+  return liveKeyPrefix + digestOf(JSON.stringify([message.input, changeBySchema(message.input, input), identity]))
 }
 
 export function checkComparable(query: string, schema: string, output: unknown): void {
