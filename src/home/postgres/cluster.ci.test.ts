@@ -301,7 +301,7 @@ it.skipIf(missing !== null)(`the invalidations of a home without statistics are 
   const client = new pg.Client(url)
   onTestFinished(() => client.end())
   await client.connect()
-  const { rows } = await client.query(`explain (format json) ${invalidatedSince(0).text}`, [0])
+  const { rows } = await client.query(`explain (format json) ${invalidatedSince(0).text}`, [0, 'tagging key'])
   // 100,000 is the default of `jit_above_cost`.
   expect(rows[0]['QUERY PLAN'][0].Plan['Total Cost']).toBeLessThan(100_000)
 })
