@@ -11,9 +11,8 @@ export interface TableOptions<R = Record<string, unknown>> {
   readonly readOnly?: boolean | undefined
   /**
    * The columns that the table's triggers set, such as `['updated_at']`. With this option you promise that the triggers
-   * read no other rows, and change nothing else that commands read, nor another
-   * column that a live query reads. Without it, Headrace reads every row again after
-   * each write to a table with triggers.
+   * read no other rows, and change nothing else that commands read, nor another column that a live query reads. Without
+   * it, Headrace reads every row again after each write to a table with triggers.
    */
   readonly triggersSet?: readonly (keyof R & string)[] | undefined
   /** With 'snake_case', the property `leaderId` stands for the column `leader_id`. By default, a property has its column's name. */

@@ -16,7 +16,7 @@ import { type Command, databasesOf } from '../command.ts'
 import type { DeclaredTable } from '../tables/schemas.ts'
 import { LiveSchemas, schemaFreshMs } from './live-schemas.ts'
 import { liveTablesOf } from './live-tables.ts'
-import { type Tag, tableTagOf, columnTagOf, tagsPerKeyMax } from './tags.ts'
+import { columnTagOf, type Tag, tableTagOf, tagsPerKeyMax } from './tags.ts'
 
 /** The first batch on a database, and the first after a pause, waits this long for the schemas. In milliseconds. */
 const firstWaitMsMax = 2_000

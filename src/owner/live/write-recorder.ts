@@ -144,10 +144,9 @@ function mayShareRows({ schema }: LiveTable, written: TableSchema): boolean {
   return schema.name === written.name || schema.identity === written.identity || sharesRows(schema, written)
 }
 
-/** A delete counts as a change of all columns too, because SET NULL may change other rows of its own table. */
-function mayCascade(table: LiveTable, origin: TableSchema, change: RelatedChange): boolean {
-  const { schema } = table
+function mayCascade({ schema }: LiveTable, origin: TableSchema, change: RelatedChange): boolean {
   if (schema === null || schema.foreignKeys.length === 0) return false
   if ((cascadeFrom(origin, change) ?? cascadeInto([schema], origin, change)) !== null) return true
-  return change === 'delete' && mayCascade(table, origin, [...origin.columns.values()])
+  // MySQL may hide a key with SET NULL, through which a delete changes other rows of its own table.
+  return change === 'delete' && cascadeInto([schema], origin, [...origin.columns.values()]) !== null
 }
