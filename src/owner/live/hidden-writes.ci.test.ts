@@ -60,6 +60,25 @@ test.each([
     insert,
   ],
   [
+    'the cascade of an update of a table with ON CONFLICT REPLACE',
+    'sqlite',
+    `create table origin (id integer primary key not null, code text unique on conflict replace);
+    create table live (id integer primary key not null, code text references origin (code) on update cascade);
+    insert into origin values (1, 'a'); insert into live values (1, 'a')`,
+    { writes: [] },
+    (({ origin }) => origin.update(1, { code: 'b' })) as Step,
+  ],
+  [
+    'the cascade of an update of a listed table',
+    'sqlite',
+    `${origin}; create table parent (id integer primary key not null);
+    create table live (id integer primary key not null references parent on update cascade);
+    create trigger moves after insert on origin begin update parent set id = 2; end;
+    insert into parent values (1); insert into live values (1)`,
+    { writes: ['parent'] },
+    insert,
+  ],
+  [
     'a cascade through the table of the deleted row',
     'mariadb',
     `create table origin (id int primary key, boss int, key (boss), foreign key (boss) references origin (id) on delete set null);

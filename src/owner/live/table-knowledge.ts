@@ -30,11 +30,13 @@ export interface LiveTable {
   readonly columns: readonly { readonly name: string; readonly tag: Tag }[]
 }
 
-/** The handles with one URL share this. Another URL may have another search path, so its tables are read through that URL. */
+/** The handles with one URL share this. */
 interface KnownDatabase {
   readonly live: readonly DeclaredTable[]
   readonly listed: readonly DeclaredTable[]
   tables: readonly LiveTable[]
+  /** The live tables under other URLs of the database. Those may have another search path, so these tables have no schema here. */
+  readonly ofOtherUrls: readonly LiveTable[]
   /** On the monotonic clock. Infinite while the schemas are being read. */
   dueAt: number
 }
@@ -57,8 +59,8 @@ const isIn = (handles: readonly DatabaseHandle[]) => (table: DeclaredTable) => h
 
 export class TableKnowledge {
   readonly #schemas: LiveSchemas
-  /** By the name of a handle. `all` has the entries for all URLs of the handle's database. */
-  readonly #databases = new Map<string, { readonly own: KnownDatabase; readonly all: readonly KnownDatabase[] }>()
+  /** By the name of a handle. */
+  readonly #databases = new Map<string, KnownDatabase>()
 
   constructor({ queries, commands, databases }: Pick<Definition, 'queries' | 'commands' | 'databases'>) {
     this.#schemas = new LiveSchemas(databases)
@@ -66,12 +68,12 @@ export class TableKnowledge {
     const live = liveTablesOf(queries)
     for (const ofDatabase of groupBy(databases, locationOf).values()) {
       if (!live.some(isIn(ofDatabase))) continue
-      const all: KnownDatabase[] = []
       for (const handles of groupBy(ofDatabase, serverDatabaseOf).values()) {
         const here = { live: live.filter(isIn(handles)), listed: [...listed].filter(isIn(handles)) }
-        const own = { ...here, tables: here.live.map(this.#liveTableOf, this), dueAt: Number.NEGATIVE_INFINITY }
-        all.push(own)
-        for (const { name } of handles) this.#databases.set(name, { own, all })
+        const others = live.filter(isIn(ofDatabase.filter((handle) => !handles.includes(handle))))
+        const [tables, ofOtherUrls] = [here.live.map(this.#liveTableOf, this), others.map(this.#liveTableOf, this)]
+        const known = { ...here, tables, ofOtherUrls, dueAt: Number.NEGATIVE_INFINITY }
+        for (const { name } of handles) this.#databases.set(name, known)
       }
     }
   }
@@ -81,7 +83,8 @@ export class TableKnowledge {
   }
 
   liveTablesIn(database: string): readonly LiveTable[] {
-    return this.#databases.get(database)?.all.flatMap(({ tables }) => tables) ?? []
+    const known = this.#databases.get(database)
+    return known === undefined ? [] : [...known.tables, ...known.ofOtherUrls]
   }
 
   schemaOf(table: DeclaredTable): TableSchema | null {
@@ -92,7 +95,7 @@ export class TableKnowledge {
   refresh(batch: Batch, commands: readonly Command[]): Promise<unknown>[] {
     const waits: Promise<unknown>[] = []
     for (const name of databasesOf(commands)) {
-      const known = this.#databases.get(name)?.own
+      const known = this.#databases.get(name)
       if (known === undefined || known.dueAt > performance.now()) continue
       const [isFirst, beside] = [performance.now() - known.dueAt > retryMs, batch.committed?.(name)]
       const reading = this.#read(known, beside ?? batch.database(name))

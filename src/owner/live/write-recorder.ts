@@ -46,7 +46,7 @@ export class WriteRecorder {
       const schema = this.#knowledge.schemaOf(listed)
       // A list should have the tables that cascades reach, but those are easy to forget.
       for (const table of this.#knowledge.liveTablesIn(listed.database.name))
-        if (schema === null || mayShareRows(table, schema) || mayCascade(table, schema, 'delete')) this.#recordTable(table)
+        if (schema === null || mayShareRows(table, schema) || mayCascade(table, schema, anyChangeOf(schema))) this.#recordTable(table)
     }
   }
 
@@ -99,14 +99,14 @@ export class WriteRecorder {
   /** Records what all writes of this shape have in common. Returns the covered columns of the tables whose rows they name. */
   #recordShape(shape: WriteShape, listsWrites: boolean): Set<CoveredColumn>[] {
     const { schema, databaseName, anyWriteFallback } = shape.table
-    const change = relatedChangeOf(shape)
+    const changes = relatedChangesOf(shape)
     const hasTriggers = schema.sideEffects !== null && (schema.needsOrder === true || schema.needsFallback === true)
     // A cascade fires the triggers of tables that nobody has declared.
-    if (!listsWrites && (hasTriggers || (change !== null && cascadeFrom(schema, change) !== null))) this.#recordDatabase(databaseName)
+    if (!listsWrites && (hasTriggers || changes.some((each) => cascadeFrom(schema, each) !== null))) this.#recordDatabase(databaseName)
     const isPredictable = schema.sideEffects === null || anyWriteFallback === null
     const named: Set<CoveredColumn>[] = []
     for (const table of this.#knowledge.liveTablesIn(databaseName)) {
-      if (change !== null && mayCascade(table, schema, change)) this.#recordTable(table)
+      if (mayCascade(table, schema, changes)) this.#recordTable(table)
       else if (isPredictable && table.schema?.identity === schema.identity) named.push(this.#columnsMatching(table, schema))
       else if (mayShareRows(table, schema)) this.#recordTable(table)
     }
@@ -132,10 +132,13 @@ export class WriteRecorder {
   }
 }
 
-function relatedChangeOf({ table, method, isRelated, set, added }: WriteShape): RelatedChange | null {
+const anyChangeOf = ({ columns }: TableSchema): RelatedChange[] => ['delete', [...columns.values()]]
+
+function relatedChangesOf({ table, method, isRelated, set, added }: WriteShape): RelatedChange[] {
   // ON CONFLICT REPLACE deletes the rows that are in the way.
-  if (method === 'delete' || table.schema.rewritesWrites === true) return 'delete'
-  return isRelated ? [...set, ...added, ...table.computed.map((name) => table.schema.columns.get(name) as ColumnSchema)] : null
+  if (table.schema.rewritesWrites === true) return anyChangeOf(table.schema)
+  if (method === 'delete') return ['delete']
+  return isRelated ? [[...set, ...added, ...table.computed.map((name) => table.schema.columns.get(name) as ColumnSchema)]] : []
 }
 
 /** Only the written schema is certain to be current. A migration may have replaced the live table, or given it a partition. */
@@ -144,9 +147,9 @@ function mayShareRows({ schema }: LiveTable, written: TableSchema): boolean {
   return schema.name === written.name || schema.identity === written.identity || sharesRows(schema, written)
 }
 
-function mayCascade({ schema }: LiveTable, origin: TableSchema, change: RelatedChange): boolean {
+function mayCascade({ schema }: LiveTable, origin: TableSchema, changes: readonly RelatedChange[]): boolean {
   if (schema === null || schema.foreignKeys.length === 0) return false
-  if ((cascadeFrom(origin, change) ?? cascadeInto([schema], origin, change)) !== null) return true
+  if (changes.some((change) => (cascadeFrom(origin, change) ?? cascadeInto([schema], origin, change)) !== null)) return true
   // MySQL may hide a key with SET NULL, through which a delete changes other rows of its own table.
-  return change === 'delete' && cascadeInto([schema], origin, [...origin.columns.values()]) !== null
+  return changes.includes('delete') && cascadeInto([schema], origin, [...origin.columns.values()]) !== null
 }
