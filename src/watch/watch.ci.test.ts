@@ -234,13 +234,18 @@ describe('access', () => {
     expect(watcher.error).toBe('')
   })
 
-  test('at most queriesMax asynchronous checks run at once', async () => {
+  test('at most queriesMax asynchronous checks run at once, and 200 more wait', async () => {
     const gates = new Gates()
-    const watch = edgeOf(await started({ queriesMax: 1, caller: z.string().refine(() => gates.pass('check').then(() => true)) }))
-    const [first, second] = [watch('a'), watch('a')]
-    await poll(() => second.error).toBe('overloaded')
+    let checks = 0
+    const check = () => gates.pass('check').then(() => true)
+    const watch = edgeOf(await started({ queriesMax: 1, caller: z.string().refine(() => ++checks && check()) }))
+    const admitted = Array.from({ length: 201 }, () => watch('a'))
+    const last = watch('a')
+    await poll(() => last.error).toBe('overloaded')
+    // Zod tries a schema synchronously first.
+    expect(checks).toBeLessThanOrEqual(2)
     gates.open('check')
-    await poll(() => first.points).toEqual([0])
+    await poll(() => admitted.map(({ points }) => points)).toEqual(admitted.map(() => [0]))
   })
 
   test('a watcher gets no result while its check is overdue, and catches up afterwards', async () => {

@@ -16,6 +16,7 @@ import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
+import { Semaphore } from '../../std/async/semaphore.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
 import { isCallerError, isQueryRejection, type LoadedBody, type QuerySource } from '../../watch/contract.ts'
 import { abortable } from '../abortable-wait.ts'
@@ -27,6 +28,9 @@ import { isCalledByRankedRun } from './run-ranks.ts'
 
 /** The errors that a query itself has thrown, which may come from a cache of the app's own. */
 const loadErrors = new WeakSet<HeadraceError>()
+
+/** The entries of a shared stream are checked together at each retry. So all of them must be able to wait, or the last would never pass. */
+const waitingChecksMax = 200
 
 type CachedResult = string | LiveResult
 type IsStale = (result: CachedResult) => boolean
@@ -46,8 +50,8 @@ export class Queries implements QuerySource {
   readonly #bypassed = new Set<{ readonly keys: ReadonlySet<string> | null }>()
   readonly #listeners = new Set<(keys: Iterable<string> | null) => void>()
   #running = 0
-  /** The number of asynchronous validations in flight. Those of watchers do not count as running queries. */
-  #validating = 0
+  /** Limits the asynchronous validations for watchers, which do not count as running queries. */
+  readonly #checks: Semaphore
   readonly #lifetime = new Lifetime()
 
   /**
@@ -63,6 +67,7 @@ export class Queries implements QuerySource {
     this.#queries = queries
     this.#limits = options
     this.#loader = loader
+    this.#checks = new Semaphore(options.queriesMax)
     this.#cache = new ResultCache(name, options.cacheBytesMax)
     this.#live = new LiveResults(queries)
     this.#waitUntilFresh = waitUntilFresh
@@ -83,11 +88,17 @@ export class Queries implements QuerySource {
   }
 
   async keyOf(message: QueryMessage): Promise<string> {
-    if (this.#validating >= this.#limits.queriesMax) throw this.#overloadedError()
-    return this.#keyOf(this.#requireQuery(message), message)
+    const query = this.#requireQuery(message)
+    if (this.#checks.waiting >= waitingChecksMax) throw this.#overloadedError()
+    if (!this.#checks.tryAcquire()) await this.#checks.acquire()
+    let isAsync = false
+    const key = this.#keyOf(query, message, () => (isAsync = true))
+    if (isAsync) return key.finally(() => this.#checks.release())
+    this.#checks.release()
+    return key
   }
 
-  async #keyOf(query: AnyQuery, message: QueryMessage): Promise<string> {
+  async #keyOf(query: AnyQuery, message: QueryMessage, onWait?: () => void): Promise<string> {
     const { definition, name } = query
     if (!isCached(query))
       throw new HeadraceError(
@@ -99,9 +110,11 @@ export class Queries implements QuerySource {
     // Await the validation only if it returns a promise. The supervising process can detect a hanging validation only during the
     // synchronous part of this call, which an `await` would end.
     const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
-    const caller = (validatedCaller instanceof Promise ? await this.#countValidation(validatedCaller) : validatedCaller) as never
+    if (validatedCaller instanceof Promise) onWait?.()
+    const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
     const checked: unknown = validateInput(`query '${name}'`, definition.input, JSON.parse(message.input), timeoutMs)
-    const input: unknown = checked instanceof Promise ? await this.#countValidation(checked) : checked
+    if (checked instanceof Promise) onWait?.()
+    const input: unknown = checked instanceof Promise ? await checked : checked
     // Only a lookup can give the same input another meaning, so any other schema may return a URL or a decimal.
     if (isLive(query) && checked instanceof Promise) checkComparable(name, 'asynchronous input', input)
     if (definition.key === undefined) return liveKeyOf(query, message, input, caller)
@@ -249,13 +262,8 @@ export class Queries implements QuerySource {
     }
   }
 
-  #countValidation(validation: Promise<unknown>): Promise<unknown> {
-    this.#validating += 1
-    return validation.finally(() => (this.#validating -= 1))
-  }
-
   #overloadedError(): HeadraceError {
-    const message = `${Math.max(this.#running, this.#validating)} queries are running; queriesMax is ${this.#limits.queriesMax}. Send the query again after the pause.`
+    const message = `${Math.max(this.#running, this.#checks.acquired)} queries are running; queriesMax is ${this.#limits.queriesMax}. Send the query again after the pause.`
     return new HeadraceError('overloaded', message, { retryAfterMs: 1_000 })
   }
 
