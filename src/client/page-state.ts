@@ -5,6 +5,8 @@ interface Events {
   removeEventListener?(type: string, listener: (event: { readonly type: string }) => void): void
 }
 
+export const isPage = (): boolean => 'document' in globalThis
+
 /**
  * Calls `start` now if the page is in use, and whenever it comes into use again. The signal that `start` receives
  * aborts when the page is hidden, is frozen or enters the back/forward cache, and when `until` aborts.

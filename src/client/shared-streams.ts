@@ -7,6 +7,7 @@
  * decides what happens next.
  */
 import type { StreamEvent } from './event-stream.ts'
+import { isPage } from './page-state.ts'
 import { isFromHeadrace, problemOf } from './problem-document.ts'
 import { isRetryableStatus } from './retry-loop.ts'
 import type { Call } from './send-and-wait.ts'
@@ -28,9 +29,11 @@ const settleMsMin = 500
  * because frequent changes would starve it.
  */
 const settleMsMax = 2_000
+/** A page has few connections. If this many watches have streams of their own, a slow member stays in the shared stream. */
+const pageOwnStreamsMax = 2
 
 /** These headers differ for each request, and grant no access. */
-const tracingHeader = /^(traceparent|tracestate|baggage|b3|x-b3-.*|sentry-trace|(x-)?(request|correlation)-id)$/
+const tracingHeader = /^(traceparent|tracestate|baggage|b3|x-b3-.*|sentry-trace|(x-)?(request|correlation)-id)$/i
 
 interface Member {
   /** The end of the query's URL, escaped. */
@@ -50,9 +53,18 @@ export class SharedStreams {
   readonly streams = new Set<SharedStream>()
   /** The number of requests for a ticket that are in flight. */
   awaitedTickets = 0
+  ownStreams = 0
 
   constructor(fetch: Fetch) {
     this.fetch = fetch
+  }
+
+  /** Reads from a stream that the watch does not share. */
+  async readAlone(url: string, path: string, call: Call, onResult: Member['onResult']): Promise<StreamEnd> {
+    this.ownStreams += 1
+    const end = await readStream(this.fetch, url, path, call, onResult)
+    this.ownStreams -= 1
+    return end
   }
 
   /**
@@ -61,7 +73,7 @@ export class SharedStreams {
    */
   async read(url: string, path: string, call: Call, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
     const target = encodeURIComponent(path.slice('/queries/'.length))
-    if (target.length + entryBytes > listBytesMax) return readStream(this.fetch, url, path, call, onResult)
+    if (target.length + entryBytes > listBytesMax) return this.readAlone(url, path, call, onResult)
     let ticket = undefined as StreamEvent | undefined
     let isAwaited = true
     const stopAwaiting = (): void => {
@@ -77,8 +89,8 @@ export class SharedStreams {
     stopAwaiting()
     if (ticket === undefined || call.signal?.aborted === true) return end
     const headers = Object.entries(call.headers).filter(([name]) => !tracingHeader.test(name))
-    // A page has one user, whose cookies keep changing.
-    const sender = JSON.stringify(['document' in globalThis || ticket.id, headers.sort()])
+    // A page's cookies keep changing, so only the caller counts there.
+    const sender = JSON.stringify([isPage() ? ticket.id?.split('.')[0] : ticket.id, headers.sort()])
     const stream = [...this.streams].find((each) => each.sender === sender && each.hasRoomFor(target)) ?? new SharedStream(this, sender)
     const fields = { target, ticket: ticket.data, url, call, newest, isAnswered: false, onResult }
     return new Promise((resolve) => {
@@ -152,7 +164,8 @@ class SharedStream {
       const waitMs = isOpening ? this.#settleMs : this.#all.awaitedTickets > 0 ? settleMsMin : 0
       const waitedMs = performance.now() - since
       if (waitedMs < waitMs) return this.reopenSoon(since)
-      if (waitMs === settleMsMax) for (const member of unanswered) member.end(declined(member))
+      const room = isPage() ? Math.max(0, pageOwnStreamsMax - this.#all.ownStreams) : unanswered.length
+      if (waitMs === settleMsMax) for (const member of unanswered.slice(0, room)) member.end(declined(member))
       if (isOpening) this.#settleMs = Math.min(settleMsMax, 2 * this.#settleMs)
       else if (waitedMs < settleMsMin) this.#settleMs = settleMsMin
       if (this.#entries.size > 0) this.#reopen().catch(() => undefined)

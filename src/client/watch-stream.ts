@@ -10,6 +10,7 @@ import { Deadline } from './deadline.ts'
 import { ClientError } from './error.ts'
 import { EventStreamParser, type StreamEvent } from './event-stream.ts'
 import { mergeHeaders } from './header-fields.ts'
+import { isPage } from './page-state.ts'
 import { originOf } from './redirect.ts'
 import { readerOf, replyBytesMax } from './response-body.ts'
 import type { Call } from './send-and-wait.ts'
@@ -145,7 +146,7 @@ function heartbeatMsOf({ headers }: FetchReply): number {
 function reserveConnection(connection: Deadline, { url = '', headers }: FetchReply): boolean {
   // Browsers use HTTP/2 only with TLS, and HTTP/2 has no Connection header.
   const isHttp1 = url.startsWith('http:') || headers.get('connection') !== null
-  if (!isHttp1 || !('document' in globalThis)) return true
+  if (!isHttp1 || !isPage()) return true
   const origin = originOf(url)
   if ([...pageStreams.values()].filter((each) => each === origin).length >= pageStreamsMax) return false
   pageStreams.set(connection, origin)

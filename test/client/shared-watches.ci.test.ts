@@ -1,7 +1,7 @@
 /** Tests that the watches on a client's shared stream do not disturb each other. */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { fastify as createFastify, type onRequestAsyncHookHandler } from 'fastify'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { z } from 'zod'
 import { createClient, watch } from '../../src/client/index.ts'
 import { headrace } from '../../src/edge/index.ts'
@@ -13,7 +13,7 @@ const poll = <T>(read: () => T) => expect.poll(read, { interval: 5, timeout: 20_
 
 /** The query returns the tenant, unless `load` returns something else. */
 async function listen(
-  { load = (_name: string): unknown => undefined, check = async (_name: string): Promise<unknown> => true } = {},
+  { load = (_name: string): unknown => undefined, check = async (_name: string): Promise<unknown> => true, queriesMax = 1_000 } = {},
   hook?: onRequestAsyncHookHandler,
 ) {
   const who = query('who', {
@@ -26,6 +26,7 @@ async function listen(
     dataDir: temporaryFolder(),
     commands: [],
     queries: [who],
+    queriesMax,
     identify: { headers: ['x-user'], check: ({ headers }) => ({ tenant: headers['x-user'] ?? 'anybody' }) },
   })
   const fastify = createFastify({ forceCloseConnections: true })
@@ -38,7 +39,7 @@ async function listen(
 type Fetch = (url: string, init: { headers: Record<string, string>; signal: AbortSignal }) => Promise<Response>
 
 function clientOf(urls: string, through: Fetch = fetch) {
-  const headers = () => ({ 'x-request-id': crypto.randomUUID() })
+  const headers = () => ({ 'X-Request-Id': crypto.randomUUID() })
   const client = createClient({ urls, headers, fetch: through as never }) as unknown as {
     query: { who: (input: object) => Promise<unknown> }
   }
@@ -50,7 +51,13 @@ function clientOf(urls: string, through: Fetch = fetch) {
   }
 }
 
-test('a fetch that adds the current user never gives one user the result of another', async () => {
+function becomePage(): void {
+  vi.stubGlobal('document', Object.assign(new EventTarget(), { visibilityState: 'visible' }))
+  afterTest(() => void vi.unstubAllGlobals())
+}
+
+test.each(['server', 'page'])('in a %s, a fetch that adds the current user never gives one user the result of another', async (place) => {
+  if (place === 'page') becomePage()
   const user = new AsyncLocalStorage<string>()
   afterTest(() => user.disable())
   const follow = clientOf(await listen(), (url, init) =>
@@ -87,6 +94,27 @@ test('a watch whose load hangs moves to its own stream, and no longer delays new
   for (const name of ['a', 'b', 'c', 'd']) await poll(follow(name).result).toBe('anybody')
   await poll(() => paths).toContain('/queries/who?name=slow')
   gates.open('load')
+})
+
+test('in a page, only two slow watches move to streams of their own', async () => {
+  becomePage()
+  const [gates, alone] = [new Gates(), new Set<string>()]
+  const url = await listen({ load: (name) => (name.startsWith('slow') ? gates.pass('load') : undefined) })
+  const follow = clientOf(url, (url, init) => {
+    if (!init.headers['accept']?.includes('ticket') && !url.includes('_shared')) alone.add(url)
+    return fetch(url, init)
+  })
+  const slow = ['slow1', 'slow2', 'slow3'].map(follow)
+  for (const name of ['a', 'b', 'c', 'd']) await poll(follow(name).result).toBe('anybody')
+  gates.open('load')
+  await poll(() => slow.every(({ result }) => result())).toBe(true)
+  expect(alone.size).toBe(2)
+})
+
+test('a stream may have more entries with asynchronous schemas than queriesMax', async () => {
+  const follow = clientOf(await listen({ queriesMax: 4, check: () => pause(10).then(() => true) }))
+  const all = Array.from({ length: 12 }, (_, index) => follow(String(index)))
+  await poll(() => all.every(({ getSnapshot }) => getSnapshot().status === 'live')).toBe(true)
 })
 
 test.each(['cookie', 'x-key'])('users whom only a hook tells apart, by %s, do not evict each other', async (header) => {

@@ -40,9 +40,12 @@ const wantsTicket = /;\s*ticket=1\b/
 /** Repeats the access check of a request. With a `target`, checks the same request for another query (see `CheckAccess`). */
 type Recheck = (target?: string) => Promise<QueryMessage>
 
-/** A client's `fetch` may add another user's credentials to each request. This tells the client which watches may share a stream. */
+/**
+ * A client's `fetch` may add another user's credentials to each request. This tells the client which watches may share a
+ * stream. The first part stands for the caller, and the second for the credentials.
+ */
 const callerIdOf = ({ raw }: Request, { tenant, caller }: Sender): string =>
-  digestOf(JSON.stringify([tenant, caller, raw.headers.authorization, raw.headers.cookie]))
+  `${digestOf(JSON.stringify([tenant, caller]))}.${digestOf(JSON.stringify([raw.headers.authorization, raw.headers.cookie]))}`
 
 export interface WatchStreamsDependencies {
   readonly served: ServedApp
