@@ -12,7 +12,7 @@ import { isFromHeadrace, problemOf } from './problem-document.ts'
 import { isRetryableStatus } from './retry-loop.ts'
 import type { Call } from './send-and-wait.ts'
 import type { Fetch } from './single-request.ts'
-import { readEvents, readStream, resultOf, type StreamEnd, type WatchResult } from './watch-stream.ts'
+import { pageStreamsMax, readEvents, readStream, resultOf, type StreamEnd, type WatchResult } from './watch-stream.ts'
 
 /** A node's limit on the entries of a stream. */
 const entriesMax = 100
@@ -29,8 +29,6 @@ const settleMsMin = 500
  * because frequent changes would starve it.
  */
 const settleMsMax = 2_000
-/** A page has few connections. If this many watches have streams of their own, a slow member stays in the shared stream. */
-const pageOwnStreamsMax = 2
 
 /** These headers differ for each request, and grant no access. */
 const tracingHeader = /^(traceparent|tracestate|baggage|b3|x-b3-.*|sentry-trace|(x-)?(request|correlation)-id)$/i
@@ -53,18 +51,9 @@ export class SharedStreams {
   readonly streams = new Set<SharedStream>()
   /** The number of requests for a ticket that are in flight. */
   awaitedTickets = 0
-  ownStreams = 0
 
   constructor(fetch: Fetch) {
     this.fetch = fetch
-  }
-
-  /** Reads from a stream that the watch does not share. */
-  async readAlone(url: string, path: string, call: Call, onResult: Member['onResult']): Promise<StreamEnd> {
-    this.ownStreams += 1
-    const end = await readStream(this.fetch, url, path, call, onResult)
-    this.ownStreams -= 1
-    return end
   }
 
   /**
@@ -73,7 +62,7 @@ export class SharedStreams {
    */
   async read(url: string, path: string, call: Call, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
     const target = encodeURIComponent(path.slice('/queries/'.length))
-    if (target.length + entryBytes > listBytesMax) return this.readAlone(url, path, call, onResult)
+    if (target.length + entryBytes > listBytesMax) return readStream(this.fetch, url, path, call, onResult)
     let ticket = undefined as StreamEvent | undefined
     let isAwaited = true
     const stopAwaiting = (): void => {
@@ -164,8 +153,7 @@ class SharedStream {
       const waitMs = isOpening ? this.#settleMs : this.#all.awaitedTickets > 0 ? settleMsMin : 0
       const waitedMs = performance.now() - since
       if (waitedMs < waitMs) return this.reopenSoon(since)
-      const room = isPage() ? Math.max(0, pageOwnStreamsMax - this.#all.ownStreams) : unanswered.length
-      if (waitMs === settleMsMax) for (const member of unanswered.slice(0, room)) member.end(declined(member))
+      if (waitMs === settleMsMax) for (const member of unanswered) member.end(declined(member))
       if (isOpening) this.#settleMs = Math.min(settleMsMax, 2 * this.#settleMs)
       else if (waitedMs < settleMsMin) this.#settleMs = settleMsMin
       if (this.#entries.size > 0) this.#reopen().catch(() => undefined)
@@ -186,7 +174,8 @@ class SharedStream {
     })
     const request = { ...call, name: 'watch', signal: controller.signal }
     const end = await readEvents(this.#all.fetch, url, `/queries/_shared?${list.join('&')}`, request, (events, { ended, mayStayOpen }) => {
-      if (!mayStayOpen()) return ended({ isDeclined: true })
+      // One more than other streams, so that slow watches which have moved out cannot make all the others poll.
+      if (!mayStayOpen(pageStreamsMax + 1)) return ended({ isDeclined: true })
       for (const event of events) {
         const [kind, number] = event.type.split(' ')
         // A balancer's refusal concerns all entries.

@@ -17,7 +17,7 @@ import { isRetryableStatus } from './retry-loop.ts'
 import { type Call, queryErrorOf, queryPathOf, readRefusal, schemaErrorCodes } from './send-and-wait.ts'
 import type { SharedStreams } from './shared-streams.ts'
 import type { Reply } from './single-request.ts'
-import type { StreamEnd, WatchResult } from './watch-stream.ts'
+import { readStream, type StreamEnd, type WatchResult } from './watch-stream.ts'
 
 export interface WatchRequest {
   readonly name: string
@@ -135,7 +135,7 @@ export class WatchLoop {
     const isShared = this.#sharedFailures < sharedFailuresMax
     const end = await (isShared
       ? shared.read(node.url, path, attempt, this.#newest, onResult)
-      : shared.readAlone(node.url, path, attempt, onResult))
+      : readStream(shared.fetch, node.url, path, attempt, onResult))
     if (end.isDeclined === true && end.isBroken !== true) this.#sharedFailures = sharedFailuresMax
     else if (hasResult || !isShared) this.#sharedFailures = 0
     else if (end.isBroken === true) this.#sharedFailures += 1

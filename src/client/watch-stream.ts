@@ -35,8 +35,8 @@ export interface StreamEnd extends Reply {
 
 interface OpenStream {
   ended(how: Partial<StreamEnd>): StreamEnd
-  /** Returns false if the stream would occupy one of the last connections of a browser. */
-  mayStayOpen(): boolean
+  /** Returns false if a page already has this many HTTP/1 streams to the origin. */
+  mayStayOpen(streamsMax: number): boolean
 }
 
 /** The default of a node. It applies if CORS hides the `headrace-heartbeat-ms` header. */
@@ -45,7 +45,7 @@ const heartbeatMsMax = 24 * 3_600_000
 /** A stream is dead after two heartbeat intervals and this margin without any data. */
 const silenceMarginMs = 1_000
 /** A browser opens only six HTTP/1 connections to an origin. The other two remain for commands and other requests. */
-const pageStreamsMax = 4
+export const pageStreamsMax = 4
 /** The open HTTP/1 streams of this page, with their origins. */
 const pageStreams = new Map<Deadline, string>()
 
@@ -66,7 +66,7 @@ export function readStream(
     if (ticket !== undefined) onTicket?.(ticket)
     if (result !== undefined) onResult(resultOf(result))
     if (problem !== undefined) return ended({ status: 200, text: problem.data })
-    if (result === undefined || mayStayOpen()) return undefined
+    if (result === undefined || mayStayOpen(pageStreamsMax)) return undefined
     const message = `${call.name}: The page has ${pageStreamsMax} HTTP/1 streams, so this watch polls. Use HTTP/2. (${url})`
     return ended({ status: 200, error: new ClientError('streams-full', message, { status: 200 }), isPoll: true })
   }
@@ -110,7 +110,7 @@ export async function readEvents(
     reader = typeof TextDecoder === 'function' ? readerOf(response.body) : null
     if (reader === null) return failed('option-invalid', 'watch needs TextDecoder, and a fetch that streams the body of a response.')
     parser = new EventStreamParser()
-    const stream = { ended, mayStayOpen: () => pageStreams.has(connection) || reserveConnection(connection, response) }
+    const stream = { ended, mayStayOpen: (max: number) => pageStreams.has(connection) || reserveConnection(connection, response, max) }
     const silentMsMax = 2 * heartbeatMsOf(response) + silenceMarginMs
     while (parser.bufferedLength <= replyBytesMax) {
       cancelTimer()
@@ -143,12 +143,12 @@ function heartbeatMsOf({ headers }: FetchReply): number {
   return ms > 0 ? Math.min(ms, heartbeatMsMax) : heartbeatMsDefault
 }
 
-function reserveConnection(connection: Deadline, { url = '', headers }: FetchReply): boolean {
+function reserveConnection(connection: Deadline, { url = '', headers }: FetchReply, streamsMax: number): boolean {
   // Browsers use HTTP/2 only with TLS, and HTTP/2 has no Connection header.
   const isHttp1 = url.startsWith('http:') || headers.get('connection') !== null
   if (!isHttp1 || !isPage()) return true
   const origin = originOf(url)
-  if ([...pageStreams.values()].filter((each) => each === origin).length >= pageStreamsMax) return false
+  if ([...pageStreams.values()].filter((each) => each === origin).length >= streamsMax) return false
   pageStreams.set(connection, origin)
   return true
 }

@@ -96,19 +96,19 @@ test('a watch whose load hangs moves to its own stream, and no longer delays new
   gates.open('load')
 })
 
-test('in a page, only two slow watches move to streams of their own', async () => {
+test('in a page, a shared stream can open although four watches have moved to streams of their own', async () => {
   becomePage()
-  const [gates, alone] = [new Gates(), new Set<string>()]
-  const url = await listen({ load: (name) => (name.startsWith('slow') ? gates.pass('load') : undefined) })
+  let isRefused = true
+  const url = await listen({}, async ({ url }, reply) => (isRefused && url.includes('_shared') ? reply.code(404).send() : undefined))
+  const open = new Set<string>()
   const follow = clientOf(url, (url, init) => {
-    if (!init.headers['accept']?.includes('ticket') && !url.includes('_shared')) alone.add(url)
+    if (!init.headers['accept']?.includes('ticket') && open.add(url)) init.signal.addEventListener('abort', () => open.delete(url))
     return fetch(url, init)
   })
-  const slow = ['slow1', 'slow2', 'slow3'].map(follow)
   for (const name of ['a', 'b', 'c', 'd']) await poll(follow(name).result).toBe('anybody')
-  gates.open('load')
-  await poll(() => slow.every(({ result }) => result())).toBe(true)
-  expect(alone.size).toBe(2)
+  isRefused = false
+  await poll(follow('later').result).toBe('anybody')
+  expect([...open].map((each) => each.includes('_shared'))).toEqual([false, false, false, false, true])
 })
 
 test('a stream may have more entries with asynchronous schemas than queriesMax', async () => {
