@@ -146,7 +146,7 @@ const stall = comparison({
           const key = `killed:${index}`
           const holder = spawn(
             process.execPath,
-            ['--import', 'jiti/register', fileURLToPath(new URL('./lock/holder.ts', import.meta.url)), url, key, String(holderTtlMs)],
+            [fileURLToPath(new URL('./lock/holder.ts', import.meta.url)), url, key, String(holderTtlMs)],
             { stdio: ['ignore', 'pipe', 'inherit'] },
           )
           await once(holder.stdout, 'data')

@@ -18,7 +18,7 @@ const contendersWith = (counts: readonly number[], create: (partitions: number) 
 
 /** Each process compiles its own code. So the warm-up is the same number of orders for each partition, and not the same time. */
 async function warmUp(shop: Shop, round: Round, load: { route: string; connections: number }, orders: number): Promise<void> {
-  for (let applied = 0; round.index < 0 && !round.quick && applied < orders; )
+  for (let applied = 0; round.index < 0 && !round.quick && applied < orders;)
     applied += (await shop.orderEvenly({ ...load, seconds: 4, signal: round.signal })).committed
 }
 

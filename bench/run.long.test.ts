@@ -44,7 +44,7 @@ beforeAll(() => {
 afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
 function run(...args: string[]): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
-  return spawnSync(process.execPath, ['--import', 'jiti/register', 'bench/run.ts', ...args], { cwd: folder, encoding: 'utf8' })
+  return spawnSync(process.execPath, ['bench/run.ts', ...args], { cwd: folder, encoding: 'utf8' })
 }
 
 describe('npm run bench', () => {

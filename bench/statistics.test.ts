@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { isMet, median, pairRatios, spread } from './statistics.ts'
 
@@ -17,8 +17,8 @@ describe('the median', () => {
     expect(numbers).toEqual([10, 9, 100])
   })
 
-  test('has as many values at or below it as at or above it', () => {
-    fc.assert(
+  test('has as many values at or below it as at or above it', async () => {
+    await fc.assert(
       fc.property(values, (numbers) => {
         const middle = median(numbers)
         const below = numbers.filter((each) => each <= middle).length
@@ -33,8 +33,8 @@ describe('the median', () => {
   })
 })
 
-test('the median of a spread lies between its minimum and its maximum', () => {
-  fc.assert(
+test('the median of a spread lies between its minimum and its maximum', async () => {
+  await fc.assert(
     fc.property(values, (numbers) => {
       const { median: middle, min, max } = spread(numbers)
       expect(min).toBeLessThanOrEqual(middle)

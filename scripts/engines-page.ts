@@ -99,7 +99,6 @@ ${table(['Engine', 'Entry point', 'Client package', 'Roles and their functions',
 - A database can also store transaction decisions.
 - PostgreSQL and MySQL can store the saga log through \`participantSagaLog\`.
 - SQLite cannot prepare transactions, so a transaction may write to at most one SQLite file.
-- Kafka needs Node.js 22.22 or newer.
 
 ## Compatible engines
 

@@ -21,9 +21,8 @@ const typeCopier = 'scripts/copy-types.mjs'
 const consoleBuilder = 'scripts/build-console.mjs'
 const consoleFiles = 'dist/console/files.json'
 
-const [major, minor] = process.versions.node.split('.').map(Number)
-if (major < 20 || (major === 20 && minor < 20)) {
-  console.error(`Headrace needs Node 20.20 or newer, and this is ${process.version}: see nodejs.org.`)
+if (Number.parseInt(process.versions.node, 10) < 26) {
+  console.error(`Headrace needs Node 26 or newer, and this is ${process.version}: see nodejs.org.`)
   process.exit(1)
 }
 const root = fileURLToPath(new URL('..', import.meta.url))

@@ -32,7 +32,4 @@ if (isStale()) {
 }
 // The `planted` mode only launches simulations, to check that they detect deliberately injected bugs. This mode shares code with
 // other tests, so it runs from its TypeScript source.
-if (process.argv[2] === 'planted') {
-  const { createJiti } = await import('jiti')
-  await createJiti(import.meta.url).import(path.join(source, 'run-planted.ts'))
-} else await import(path.join(compiled, 'run.js'))
+await import(process.argv[2] === 'planted' ? path.join(source, 'run-planted.ts') : path.join(compiled, 'run.js'))

@@ -40,6 +40,5 @@ function durationOf(ms: number): string {
 
 function commandFor(files: readonly string[]): string {
   const variables = ['HEADRACE_SEED', 'HEADRACE_CASES'].flatMap((name) => (process.env[name] ? [`${name}=${process.env[name]}`] : []))
-  const script = files.every((file) => file.startsWith('test/kafka/')) ? 'npm run test:kafka' : 'npm test'
-  return [...variables, script, '--', ...files].join(' ')
+  return [...variables, 'npm test', '--', ...files].join(' ')
 }

@@ -26,15 +26,9 @@ if (tier === 'all') {
   console.log(`HEADRACE_SEED=${seed}`)
 }
 
-const mode = `--mode=${tier}`
-const script = (name: string): string[] => ['--import', 'jiti/register', `scripts/${name}.ts`]
-const onKafka = args.filter((each) => each.startsWith('test/kafka'))
-const others = args.filter((each) => !onKafka.includes(each))
-const isWhole = args.length === 0
 const steps = [
-  ...(isWhole || others.length > 0 ? [['node_modules/vitest/vitest.mjs', 'run', mode, '--exclude=test/kafka/**', ...others]] : []),
-  ...(isWhole || onKafka.length > 0 ? [[...script('kafka'), mode, ...onKafka]] : []),
-  ...(isWhole && tier === 'all' ? [script('newer-engines')] : []),
+  ['node_modules/vitest/vitest.mjs', 'run', `--mode=${tier}`, ...args],
+  ...(args.length === 0 && tier === 'all' ? [['scripts/newer-engines.ts']] : []),
 ]
 
 const failedSteps = steps.filter((step) => spawnSync(process.execPath, step, { stdio: 'inherit' }).status !== 0).length

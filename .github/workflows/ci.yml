@@ -18,14 +18,10 @@ jobs:
     runs-on: ubuntu-latest
     container:
       # Debian, because .ci/run installs the engines from its packages.
-      image: node:${{ matrix.node }}-bookworm
+      image: node:26-bookworm
       # Tests mount their own disks. Loop devices created after the container starts appear only in the /dev of the host.
       options: --privileged --volume /dev:/dev
     timeout-minutes: 40 # the budget is 30, on two cores
-    strategy:
-      fail-fast: false
-      matrix:
-        node: [20, 22, 24]
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:

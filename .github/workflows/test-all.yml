@@ -3,7 +3,7 @@ name: test-all
 
 on:
   schedule:
-    - cron: '17 2 * * *'
+    - cron: "17 2 * * *"
   workflow_dispatch:
   workflow_call: # called by publish.yml
 
@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-latest
     container:
       # The same container as in ci.yml, which gives the reasons.
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --volume /dev:/dev
     timeout-minutes: 150 # the budget is 120, on two cores
     steps:

@@ -1,17 +1,13 @@
 /** Wraps Headrace's cache and three cache libraries in a common interface. Each library is configured as its documentation recommends. */
-import { createRequire } from 'node:module'
+import KeyvRedis from '@keyv/redis'
 import { createCache as createCacheManager } from 'cache-manager'
-import { Cacheable, createKeyv, Keyv } from 'cacheable'
+import { Cacheable, createKeyv } from 'cacheable'
 import { BentoCache, bentostore } from 'bentocache'
 import { memoryDriver } from 'bentocache/drivers/memory'
 import { redisBusDriver, redisDriver } from 'bentocache/drivers/redis'
 import { createCache } from 'headrace/cache'
 import { redisCache, redisCacheBus } from 'headrace/redis'
 import { Redis } from 'ioredis'
-
-// `@keyv/redis` is loaded with `require`. Its Redis client is a CommonJS module, which the benchmarks' TypeScript loader cannot
-// import on Node 20.
-const { default: KeyvRedis } = createRequire(import.meta.url)('@keyv/redis') as typeof import('@keyv/redis')
 
 export interface BenchCache {
   get(key: string, load: () => Promise<unknown>): Promise<unknown>
@@ -37,10 +33,7 @@ export const inProcess = {
     return { get: (key, load) => cache.getOrSet(key, load), close: () => cache.disconnect() }
   },
   'cache-manager'() {
-    const memory = new Keyv()
-    memory.serialize = undefined
-    memory.deserialize = undefined
-    const cache = createCacheManager({ ttl: ttlMs, stores: [memory] })
+    const cache = createCacheManager({ ttl: ttlMs })
     return { get: (key, load) => cache.wrap(key, load), close: () => cache.disconnect() }
   },
 } satisfies Record<string, () => BenchCache>

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { postgres } from '../../src/databases/postgres/database.ts'
 import { newFolder } from '../../src/home/sqlite/test-support/homes.ts'

@@ -8,11 +8,9 @@ export async function forkChild<Message>(
   file: string,
   args: readonly string[],
   environment: Readonly<Record<string, string>> = {},
-  execPath = process.execPath,
 ): Promise<{ readonly child: ChildProcess; readonly message: Message }> {
   const child = fork(fileURLToPath(new URL(file, import.meta.url)), [...args], {
-    execPath,
-    execArgv: ['--import', 'jiti/register'],
+    execArgv: [],
     env: { ...process.env, ...environment },
     stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
   })
@@ -48,12 +46,11 @@ export async function startNode(
   dataDir: string,
   environment: Readonly<Record<string, string>> = {},
   app: URL = new URL('./app.ts', import.meta.url),
-  execPath = process.execPath,
 ): Promise<Node> {
   const started = performance.now()
   const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
   const child = spawn(
-    execPath,
+    process.execPath,
     [main, 'start', fileURLToPath(app), '--port', environment['HEADRACE_PORT'] ?? '0', '--data', dataDir, '--log-level', 'error', '--json'],
     {
       env: { ...process.env, ...environment },

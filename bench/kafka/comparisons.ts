@@ -2,13 +2,12 @@
  * Compares orders that Headrace reads from Kafka with orders over HTTP, and with a hand-written consumer. Also compares
  * Headrace's event publishing with the plain Kafka client.
  *
- * One broker shares the CPU cores with the contenders. All code that uses the Kafka client runs in child processes, on
- * Node.js 22 if the current Node.js is older. The orders of a round are published in one transaction. They are
- * therefore all available when the measurement starts, and their producer uses no CPU during the measurement.
+ * One broker shares the CPU cores with the contenders. All code that uses the Kafka client runs in child processes.
+ * The orders of a round are published in one transaction. They are therefore all available when the measurement starts,
+ * and their producer uses no CPU during the measurement.
  */
 import { randomUUID } from 'node:crypto'
 import { kafkaArtifacts, startKafka } from '../../src/dev-servers/kafka.ts'
-import { nodeForKafka } from '../../src/dev-servers/test-support/kafka-node.ts'
 import { javaMissing } from '../../src/dev-servers/maven.ts'
 import { endChild, forkChild, nextMessage, startNode } from '../embedded/child.ts'
 import { load } from '../embedded/load.ts'
@@ -18,9 +17,8 @@ import type { Task } from './tasks.ts'
 /** Returns the Kafka comparisons. If Kafka cannot run on this machine, prints the reason and returns an empty list. */
 export function kafkaComparisons(): Comparison[] {
   const missing = javaMissing(kafkaArtifacts)
-  const node = missing === null ? nodeForKafka() : null
-  if (node === null) {
-    console.error(`Kafka is not measured: ${missing ?? 'it needs Node.js 22.22 or newer'}`)
+  if (missing !== null) {
+    console.error(`Kafka is not measured: ${missing}`)
     return []
   }
   const broker = shared(async () => {
@@ -30,8 +28,8 @@ export function kafkaComparisons(): Comparison[] {
 
   const shop = shared(async (workplace) => {
     const { url: kafka } = await broker.enter(workplace)
-    const other = await forkChild('../kafka/tasks.ts', [kafka, workplace.directory, 'bench.commands'], {}, node)
-    const { child, url } = await startNode(workplace.directory, { HEADRACE_QUEUE: kafka }, undefined, node)
+    const other = await forkChild('../kafka/tasks.ts', [kafka, workplace.directory, 'bench.commands'])
+    const { child, url } = await startNode(workplace.directory, { HEADRACE_QUEUE: kafka })
     const headers = { 'content-type': 'application/json', 'idempotency-key': randomUUID() }
     await fetch(`${url}/commands/shop.fill`, { method: 'POST', headers, body: '{}' })
     const close = () => Promise.all([endChild(child), endChild(other.child)]).then(() => broker.leave())
@@ -56,7 +54,7 @@ export function kafkaComparisons(): Comparison[] {
     (name: Task['name'], count: number): ContenderFactory =>
     async (workplace) => {
       const { url } = await broker.enter(workplace)
-      const { child } = await forkChild('../kafka/tasks.ts', [url, workplace.directory, name.toLowerCase()], {}, node)
+      const { child } = await forkChild('../kafka/tasks.ts', [url, workplace.directory, name.toLowerCase()])
       return {
         run: () => runInChild(child, { name, count: workplace.quick ? count / 10 : count, url }),
         close: () => endChild(child).then(() => broker.leave()),

@@ -6,7 +6,7 @@ import { Queue as BullQueue, Worker } from 'bullmq'
 import { Logger, makeWorkerUtils, run } from 'graphile-worker'
 import { Redis } from 'ioredis'
 import pg from 'pg'
-import PgBoss from 'pg-boss'
+import { PgBoss } from 'pg-boss'
 import { inLanes } from '../harness.ts'
 import { type BenchQueue, Meter, type Order, orderOf } from './contender.ts'
 import { withoutSync } from './servers.ts'
@@ -28,7 +28,12 @@ export async function pgBoss(url: string, batched: boolean): Promise<BenchQueue>
   for (const boss of [producer, consumer]) boss.on('error', (error) => process.emitWarning(error))
   await producer.createQueue(name)
   const insert = (count: number): Promise<void> =>
-    inLanes(batchesOf(count), batchesAtOnce, (batch) => producer.insert(orders(batch).map((data) => ({ name, data }))))
+    inLanes(batchesOf(count), batchesAtOnce, (batch) =>
+      producer.insert(
+        name,
+        orders(batch).map((data) => ({ data })),
+      ),
+    )
   return {
     publish: (count) => (batched ? insert(count) : inLanes(count, callsAtOnce, (number) => producer.send(name, orderOf(number)))),
     fill: insert,
@@ -59,7 +64,7 @@ export async function pgBoss(url: string, batched: boolean): Promise<BenchQueue>
       await client.query('truncate pgboss.job')
       await client.end()
     },
-    close: () => Promise.all([producer.stop({ graceful: false, wait: true }), consumer.stop({ graceful: false, wait: true })]),
+    close: () => Promise.all([producer.stop({ graceful: false }), consumer.stop({ graceful: false })]),
   }
 }
 

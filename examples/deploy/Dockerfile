@@ -1,7 +1,7 @@
 # Builds a Headrace app. Put package.json, package-lock.json and app.ts in the same
 # folder as this file and its .dockerignore.
 # For a crowd of callers:  docker run --ulimit nofile=65536 --sysctl net.core.somaxconn=65535 …
-FROM node:22-slim
+FROM node:26-slim
 ENV NODE_ENV=production
 WORKDIR /app
 # Also copy the Headrace tarball, if the app depends on one.

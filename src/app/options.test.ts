@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { environmentName, type LimitName, type Limits, limitTable, resolveOptions } from './options.ts'
@@ -73,8 +73,8 @@ describe('the options of an app', () => {
     expect(new Set(names.map(environmentName)).size).toBe(names.length)
   })
 
-  it('are refused if they are unknown, and the error suggests the nearest known name', () => {
-    fc.assert(
+  it('are refused if they are unknown, and the error suggests the nearest known name', async () => {
+    await fc.assert(
       fc.property(fc.constantFrom(...names), fc.nat(), (name, at) => {
         const place = at % name.length
         const slip = name.slice(0, place) + name.slice(place + 1)

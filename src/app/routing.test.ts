@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { checkRouting, partitionOfValue, routingValueIn } from './routing.ts'
 
@@ -45,7 +45,7 @@ describe('the partition of a value', () => {
     expect(Math.max(...counts) / Math.min(...counts)).toBeLessThan(1.15)
   })
 
-  it('is the same for all routing values that allow one key', () => {
+  it('is the same for all routing values that allow one key', async () => {
     const allows = (value: string, key: string): boolean => {
       try {
         checkRouting('c', 'shop', value, key)
@@ -54,7 +54,7 @@ describe('the partition of a value', () => {
         return false
       }
     }
-    fc.assert(
+    await fc.assert(
       fc.property(fc.string({ unit: fc.constantFrom('a', 'b', '/'), minLength: 1 }), (key) => {
         const values = Array.from(key, (_, end) => key.slice(0, end + 1)).filter((value) => allows(value, key))
         expect(new Set(values.map((value) => partitionOfValue(value, 251))).size).toBe(1)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { redisCache } from './redis/store.ts'
 import { type Server, serverMissing, startRedis } from '../dev-servers/test-support/servers.ts'
@@ -12,8 +12,8 @@ const missing = serverMissing('redis')
 describe('rendezvous hashing', () => {
   const stores = (count: number): string[] => Array.from({ length: count }, (_, place) => `redis-${place}:6379`)
 
-  it('maps a key to the same store regardless of the order in which the stores are listed', () => {
-    fc.assert(
+  it('maps a key to the same store regardless of the order in which the stores are listed', async () => {
+    await fc.assert(
       fc.property(fc.string(), fc.integer({ min: 1, max: 8 }), (key, count) => {
         const names = stores(count)
         expect(new RendezvousHash([...names].reverse(), String).storeFor(key)).toBe(new RendezvousHash(names, String).storeFor(key))
@@ -21,8 +21,8 @@ describe('rendezvous hashing', () => {
     )
   })
 
-  it('moves only the keys of a removed store', () => {
-    fc.assert(
+  it('moves only the keys of a removed store', async () => {
+    await fc.assert(
       fc.property(fc.string(), fc.integer({ min: 2, max: 8 }), fc.nat(), (key, count, which) => {
         const names = stores(count)
         const before = new RendezvousHash(names, String).storeFor(key)

@@ -1,5 +1,5 @@
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { type Server, serverMissing, startMemcached, startRedis } from '../dev-servers/test-support/servers.ts'
 import { type Cache, type CacheOptions, createCache, json } from './index.ts'

@@ -1,5 +1,5 @@
 /** Tests the parser of server-sent events with generated streams. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { EventStreamParser } from './event-stream.ts'
 
@@ -16,10 +16,10 @@ function parse(bytes: Uint8Array, sizes: readonly number[] = []) {
 
 const chunkSizes = fc.array(fc.nat(5), { maxLength: 200, size: 'max' })
 
-test('returns the events that were written, for any line ending and any chunks', () => {
+test('returns the events that were written, for any line ending and any chunks', async () => {
   const line = fc.string({ unit: fc.constantFrom('a', ' ', ':', 'ä', '€', '🎷', '\u2028', '\ufeff', 'data: ') })
   const event = fc.record({ type: fc.constantFrom('message', 'problem'), lines: fc.array(line, { minLength: 1, maxLength: 3 }) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(event), fc.constantFrom('\n', '\r', '\r\n'), chunkSizes, (written, ending, sizes) => {
       const fields = written.flatMap(({ type, lines }) => [
         type === 'message' ? 'id: 1' : `event:${type}`,
@@ -35,9 +35,9 @@ test('returns the events that were written, for any line ending and any chunks',
   )
 })
 
-test('the chunks do not affect how a malformed stream is parsed', () => {
+test('the chunks do not affect how a malformed stream is parsed', async () => {
   const token = fc.constantFrom('\ndata', 'event:', 'retry:', ':', ' ', '1', '\r', '\n', '\r\n', '🎷').map((text) => Buffer.from(text))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.oneof(token, token, fc.uint8Array({ maxLength: 2 })), { size: 'medium' }), chunkSizes, (parts, sizes) => {
       expect(parse(Buffer.concat(parts), sizes)).toEqual(parse(Buffer.concat(parts)))
     }),

@@ -1,15 +1,15 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { checkedId, createIdGenerator } from './ids.ts'
 
 const isRising = (ids: readonly string[]): boolean => ids.every((id, at) => at === 0 || (ids[at - 1] as string) < id)
 
-test.each(['with', 'without'])('ids sort in creation order even if the clock jumps, %s the global crypto object', (having) => {
+test.each(['with', 'without'])('ids sort in creation order even if the clock jumps, %s the global crypto object', async (having) => {
   afterTest(() => vi.unstubAllGlobals())
   if (having === 'without') vi.stubGlobal('crypto', undefined)
   const times = fc.array(fc.oneof(fc.integer({ min: -2, max: 40 }), fc.integer({ min: 0, max: 2 ** 44 })))
-  fc.assert(
+  await fc.assert(
     fc.property(times, (clock) => {
       const readings = [...clock]
       const next = createIdGenerator(() => readings.shift() as number)

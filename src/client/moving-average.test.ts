@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { MovingAverage } from './moving-average.ts'
 
@@ -8,8 +8,8 @@ const seen = fc.array(fc.record({ value: fc.double({ min: 0, max: 1e6, noNaN: tr
   maxLength: 50,
 })
 
-test('weights each value by the interval that it covers, and decays all values at the same rate', () => {
-  fc.assert(
+test('weights each value by the interval that it covers, and decays all values at the same rate', async () => {
+  await fc.assert(
     fc.property(seen, fc.integer({ min: 0, max: 5_000 }), (observations, quietMs) => {
       const average = new MovingAverage(windowMs)
       const times: number[] = []

@@ -99,7 +99,7 @@ export class NodeSelector {
    * result with `recordSuccess`, `recordRefusal`, `recordFailure` or `recordAbandoned`.
    */
   async acquire(endAt: number, signal: AbortSignal | undefined, excluded: readonly Node[] = none): Promise<Node | null> {
-    for (let now = this.#clock.now(); ; ) {
+    for (let now = this.#clock.now(); ;) {
       const node = this.#choose(now, excluded)
       if (node !== null) {
         node.inFlight += 1

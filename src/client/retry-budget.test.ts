@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { refillPerSecond, reserveMax, RetryBudget } from './retry-budget.ts'
 
@@ -7,8 +7,8 @@ const steps = fc.array(fc.oneof(fc.constant<Step>('call'), fc.constant<Step>('re
   maxLength: 1_000,
 })
 
-test('the retries in any interval never exceed the reserve plus the deposits of calls plus the refill over time', () => {
-  fc.assert(
+test('the retries in any interval never exceed the reserve plus the deposits of calls plus the refill over time', async () => {
+  await fc.assert(
     fc.property(steps, fc.double({ min: 0, max: 2, noNaN: true }), (sequence, share) => {
       const budget = new RetryBudget(share, 0)
       let now = 0
@@ -31,8 +31,8 @@ test('the retries in any interval never exceed the reserve plus the deposits of 
   )
 })
 
-test('no retry is refused until as many retries as the reserve holds have been granted', () => {
-  fc.assert(
+test('no retry is refused until as many retries as the reserve holds have been granted', async () => {
+  await fc.assert(
     fc.property(steps, (sequence) => {
       const budget = new RetryBudget(0, 0)
       let now = 0

@@ -140,7 +140,7 @@ async function elsewhere(url: string): Promise<{ readonly url: string; readonly 
     const far = connect(Number(port), '127.0.0.1')
     sockets.push(near, far)
     for (const socket of [near, far]) socket.on('error', () => {})
-    near.once('data', (first) => firsts.push(first))
+    near.once('data', (first: Buffer) => firsts.push(first))
     near.pipe(far).pipe(near)
   }).listen(0, '127.0.0.2')
   const cut = (): void => {

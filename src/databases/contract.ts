@@ -25,8 +25,7 @@ export type RowOf<R> = { readonly [Column in keyof R]: SqlValue }
 
 /** A statement from a query builder, as returned by Kysely's `compile()` or Drizzle's `toSQL()`. */
 export type CompiledQuery =
-  | { readonly sql: string; readonly parameters: readonly unknown[] }
-  | { readonly sql: string; readonly params: readonly unknown[] }
+  { readonly sql: string; readonly parameters: readonly unknown[] } | { readonly sql: string; readonly params: readonly unknown[] }
 
 export interface SelectOptions {
   /** The columns to read. Default: all. */

@@ -14,17 +14,7 @@ interface ProgramPackage {
 }
 
 type OtherProgram =
-  | 'pgbouncer'
-  | 'amqp-publish'
-  | 'haproxy'
-  | 'nginx'
-  | 'openssl'
-  | 'prometheus'
-  | 'etcd'
-  | 'kcat'
-  | 'java'
-  | 'maven'
-  | 'chromium'
+  'pgbouncer' | 'amqp-publish' | 'haproxy' | 'nginx' | 'openssl' | 'prometheus' | 'etcd' | 'kcat' | 'java' | 'maven' | 'chromium'
 
 const programPackages: Readonly<Record<ServerKind | OtherProgram, ProgramPackage>> = {
   redis: { programs: ['redis-server'], debianPackage: 'redis-server' },

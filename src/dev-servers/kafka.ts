@@ -6,7 +6,6 @@ import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { promisify } from 'node:util'
-import { unsupportedNodeReason } from '../connections/kafka/client.ts'
 import { freePort } from '../std/net/free-port.ts'
 import { programPath } from './binaries.ts'
 import { classPath, javaMissing, quickStartJvmArgs } from './maven.ts'
@@ -51,11 +50,8 @@ export interface KafkaServerOptions {
   readonly isFast?: boolean | undefined
 }
 
-/** Returns a description of the missing prerequisites, or null if Kafka and its client can run on this machine. */
-export function kafkaMissing(): string | null {
-  const missing = [unsupportedNodeReason()?.replace(/\.$/, '') ?? null, javaMissing(kafkaArtifacts)].filter((each) => each !== null)
-  return missing.length === 0 ? null : missing.join('; ')
-}
+/** Returns a description of the missing prerequisites, or null if Kafka can run on this machine. */
+export const kafkaMissing = (): string | null => javaMissing(kafkaArtifacts)
 
 export async function startKafka(options: KafkaServerOptions = {}): Promise<Server> {
   return startBroker(1, [await freePort()], options)

@@ -1,4 +1,4 @@
-/** `headrace/kafka`: lets an app read commands from Kafka and publish events to Kafka. Requires Node.js 22.22 or newer. */
+/** `headrace/kafka`: lets an app read commands from Kafka and publish events to Kafka. */
 export type { LogCapabilities, LogEngine } from '../command-log/contract.ts'
 export { kafkaLog, kafkaLogCapabilities } from '../command-log/kafka/engine.ts'
 export type { KafkaMessageInfo } from '../command-log/kafka/hooks.ts'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { repeatCount } from '../../test/support/tiers.ts'
 import { fingerprintEnd, createFingerprinter, FingerprintIndex, shardCount } from './fingerprint-index.ts'
@@ -17,7 +17,7 @@ test('computes the same fingerprints as before, because existing homes store the
   `)
 })
 
-test('finds exactly the places that were added for a fingerprint and not dropped, across rebuilds and growth', () => {
+test('finds exactly the places that were added for a fingerprint and not dropped, across rebuilds and growth', async () => {
   // Use only two shards, so that each shard is rebuilt often. Include the lowest and the highest fingerprint.
   const fingerprint = fc
     .tuple(fc.constantFrom(0, 1_023), fc.oneof(fc.nat(2 ** 30 - 1), fc.nat(3), fc.constant(2 ** 30 - 1)))
@@ -49,7 +49,7 @@ test('finds exactly the places that were added for a fingerprint and not dropped
     const known = (each: number): number[] => sorted(new Set(model.get(each))).filter((place) => place >= floor)
     return queried.every((each) => sorted(index.find(each)).join() === known(each).join())
   })
-  fc.assert(property, { seed: 32, numRuns: repeatCount({ some: 20, all: 60 }) })
+  await fc.assert(property, { seed: 32, numRuns: repeatCount({ some: 20, all: 60 }) })
 })
 
 test('lists every fingerprint of a place in small steps, including the most recently added ones', () => {

@@ -171,7 +171,7 @@ export class FingerprintIndex {
         used[at] = next + 1
       },
       finish: () => {
-        for (let words = 0; finished < shardCount && words < stepEntriesMax; ) words += flushStripe(finished++)
+        for (let words = 0; finished < shardCount && words < stepEntriesMax;) words += flushStripe(finished++)
         return finished < shardCount
       },
     }

@@ -92,7 +92,7 @@ const reasonOf = (error: unknown, reason = errorMessage(error)): string =>
 /** Passes the oldest dead letters to `visit`, until it returns false or a limit is reached. */
 async function visitDeadLetters(node: Node, limit: number, visit: (deadLetter: DeadLetter) => boolean): Promise<void> {
   const until = performance.now() + pagingMsMax
-  for (let after = 0, left = limit; left > 0 && performance.now() < until; ) {
+  for (let after = 0, left = limit; left > 0 && performance.now() < until;) {
     const page = await node.deadLetters({ after, limit: Math.min(left, pageMax), bytesMax: pageBytesMax })
     const last = page.at(-1)
     if (last === undefined || !page.every(visit)) return

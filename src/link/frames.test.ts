@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { FrameReader, FrameWriter } from './frames.ts'
 
@@ -17,8 +17,8 @@ function encode(messages: readonly (readonly (number | string)[])[]): Buffer {
 }
 
 describe('frames', () => {
-  test('are decoded to the messages that were written, wherever the stream is cut into chunks', () => {
-    fc.assert(
+  test('are decoded to the messages that were written, wherever the stream is cut into chunks', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.array(part), { minLength: 1 }), fc.array(fc.nat({ max: 200 })), (messages, cuts) => {
         const reader = new FrameReader()
         const read: (number | string)[][] = []

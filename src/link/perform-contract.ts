@@ -17,8 +17,7 @@ export interface PerformCall extends Sender {
 
 /** How a call of `perform` has ended: with its result as JSON text, or with a failure. `origin` is as in `FailedAttempt`. */
 export type PerformEnd =
-  | { readonly result: string; readonly failure?: undefined }
-  | { readonly failure: FollowUpFailure; readonly origin?: string | null }
+  { readonly result: string; readonly failure?: undefined } | { readonly failure: FollowUpFailure; readonly origin?: string | null }
 
 /** What the owner provides to a call of `perform`. */
 export interface PerformHost {

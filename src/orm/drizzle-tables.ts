@@ -39,8 +39,7 @@ type KeyOf<T extends Source> = ([Flagged<T, 'isPrimaryKey'>] extends [never] ? '
 
 /** In 1.0, the types do not tell a `$defaultFn` from a default of the database. A string key is likely to have the former. */
 type DefaultedOf<T extends Source> =
-  | Flagged<T, 'hasRuntimeDefault'>
-  | { [Name in keyof RowOf<T>]: RowOf<T>[Name] extends string ? Name : never }[keyof RowOf<T>]
+  Flagged<T, 'hasRuntimeDefault'> | { [Name in keyof RowOf<T>]: RowOf<T>[Name] extends string ? Name : never }[keyof RowOf<T>]
 
 type Keyless<T extends Source> = KeylessTable<RowOf<T>, NewOf<T>, DefaultedOf<T>>
 

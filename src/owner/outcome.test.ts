@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { entryFor } from '../../test/support/commands.ts'
 import { accept, reject } from '../app/command.ts'
@@ -22,10 +22,10 @@ function codeOf(action: () => unknown): string {
 }
 
 describe('a scoped id', () => {
-  it("yields the caller's original id, and differs for every other tenant, command or id", () => {
+  it("yields the caller's original id, and differs for every other tenant, command or id", async () => {
     const names = fc.constantFrom('a', 'b', 'a.b', 'a-b')
     const ids = fc.oneof(fc.constantFrom('x', '/x', 'b/x', 'x/', '/'), visible)
-    fc.assert(
+    await fc.assert(
       fc.property(names, names, ids, names, names, ids, (command, tenant, id, otherCommand, otherTenant, otherId) => {
         const scoped = scopedId(command, tenant, id)
         expect(callerId(scoped)).toBe(id)
@@ -38,8 +38,8 @@ describe('a scoped id', () => {
 })
 
 describe('an outcome document', () => {
-  it('is valid JSON that describes how the command ended, for any id and any text', () => {
-    fc.assert(
+  it('is valid JSON that describes how the command ended, for any id and any text', async () => {
+    await fc.assert(
       fc.property(visible, fc.jsonValue({ maxDepth: 2 }), fc.string(), fc.string({ minLength: 1 }), (callerId, result, detail, code) => {
         const entry = entryFor(7, { callerId })
         const head = { id: callerId, command: 'thing.do', position: 7 }

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { ProcessState } from '../home/partition-contract.ts'
 import { ownerOf, type PlacedNode, place } from './placement.ts'
@@ -42,9 +42,9 @@ function settle(count: number, nodes: readonly TestNode[]): number[][] {
 const loads = (nodes: readonly TestNode[]): number[] => nodes.map(({ processes }) => processes.length)
 
 describe('placement', () => {
-  it('spreads the partitions evenly after any joins, drains and deaths, and moves a healthy partition only when no other moves', () => {
+  it('spreads the partitions evenly after any joins, drains and deaths, and moves a healthy partition only when no other moves', async () => {
     const change = fc.tuple(fc.constantFrom('join', 'join', 'drain', 'die'), fc.nat())
-    fc.assert(
+    await fc.assert(
       fc.property(fc.integer({ min: 1, max: 24 }), fc.array(change, { maxLength: 8 }), (count, changes) => {
         let nodes = [node(0)]
         settle(count, nodes)
@@ -65,9 +65,11 @@ describe('placement', () => {
     )
   })
 
-  it('is the same on every node, in whatever order the node lists the others', () => {
+  it('is the same on every node, in whatever order the node lists the others', async () => {
     const nodes = [node(1, { 0: 'owner', 1: 'owner', 2: 'standby' }), node(2, { 2: 'standby' }), node(3), node(3, {}, { name: 'twin' })]
-    fc.assert(fc.property(fc.shuffledSubarray(nodes, { minLength: 4 }), (order) => void expect(place(6, order)).toEqual(place(6, nodes))))
+    await fc.assert(
+      fc.property(fc.shuffledSubarray(nodes, { minLength: 4 }), (order) => void expect(place(6, order)).toEqual(place(6, nodes))),
+    )
   })
 
   it.each(['stalled', 'failed'] as const)('gives a partition whose process is %s to another node', (state) => {

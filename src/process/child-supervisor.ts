@@ -81,8 +81,7 @@ export interface Listening {
 }
 
 export type ToChild<StartConfig> =
-  | { readonly kind: 'start'; readonly config: StartConfig }
-  | { readonly kind: 'stop'; readonly failing?: boolean }
+  { readonly kind: 'start'; readonly config: StartConfig } | { readonly kind: 'stop'; readonly failing?: boolean }
 
 export interface ChildOptions<Config> {
   /** The name of the child process in log messages. */

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { bufferedResponse, blockEventLoop } from '../../test/support/process-pause.ts'
 import type { QueueMessage } from './contract.ts'
@@ -23,12 +23,12 @@ describe('partitionOf', () => {
 })
 
 describe('PartitionAssignment', () => {
-  it('assigns every partition, with counts per consumer that differ by at most one, in any order of requests', () => {
-    fc.assert(
+  it('assigns every partition, with counts per consumer that differ by at most one, in any order of requests', async () => {
+    await fc.assert(
       fc.property(
         fc.integer({ min: 1, max: 64 }),
         fc.integer({ min: 1, max: 70 }),
-        fc.infiniteStream(fc.nat()),
+        fc.iterator(fc.nat(), { minLength: Number.POSITIVE_INFINITY }),
         (partitions, count, choices) => {
           const share = new PartitionAssignment(partitions, count)
           const held: number[][] = Array.from({ length: count }, () => [])
@@ -66,8 +66,8 @@ const item = (key: string, position: number, overrides: Partial<LaneItem> = {}):
 })
 
 describe('the per-key queues of a consumer', () => {
-  it('dispatch the messages of a key in order and never concurrently, and count the waiting messages', () => {
-    fc.assert(
+  it('dispatch the messages of a key in order and never concurrently, and count the waiting messages', async () => {
+    await fc.assert(
       fc.property(
         fc.array(
           fc.oneof(

@@ -157,7 +157,7 @@ const scenes: Readonly<Record<string, QueueScene>> = {
       const { queue, direct, admin, topic, id } = stage
       await direct.producer.publish(topic, 1, { id })
       const lease = await (await direct.engine.open(topic)).lease({ group: 'default', partition: sharedPartition, ttlMs: 60_000 })
-      for (let isDeadLettered = false; !isDeadLettered; )
+      for (let isDeadLettered = false; !isDeadLettered;)
         for (const message of (await lease?.take({ messagesMax: 1, bytesMax: 1_000, waitMs: 1_000 })) ?? []) {
           await lease?.bury(message, { code: 'test', message: '', attempts: 1 })
           isDeadLettered = message.id === id

@@ -90,7 +90,7 @@ async function collectDeadLetters<T>(
   pick: (deadLetter: DeadMessage) => T | undefined,
 ): Promise<T[]> {
   const found: T[] = []
-  for (let last = after; found.length < limit; ) {
+  for (let last = after; found.length < limit;) {
     const page = await topic.deadLetters({ group, limit: pageSize, ...(last === undefined ? {} : { after: last }) })
     for (const picked of page.map(pick)) if (picked !== undefined) found.push(picked)
     // Also stop if the cursor does not advance. Dead letters that another program wrote may share the same id.
@@ -118,7 +118,7 @@ export function listDeadLetterIds(topic: QueueTopic, group: string): Promise<str
 
 /** Redrives dead letters in the order in which their messages were first published. Returns how many were redriven. */
 export async function redriveLetters(topic: QueueTopic, group: string, letters: readonly string[]): Promise<number> {
-  for (let redriven = 0; ; ) {
+  for (let redriven = 0; ;) {
     // Pass all ids in every call instead of splitting the list, because only the engine knows their order of publication.
     const moved = letters.length === 0 ? 0 : await topic.redrive({ group, letters, limit: chunkSizeMax })
     redriven += moved

@@ -18,7 +18,7 @@ export async function purgeInSteps(
 ): Promise<number> {
   let purged = 0
   for (const { partition, depth, acknowledged } of counts) {
-    for (let left = depth; left > 0; ) {
+    for (let left = depth; left > 0;) {
       const removed = await step(partition, (acknowledged ?? 0) + depth)
       if (removed === 0) break
       left -= removed

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { digestOf, hash32, hash53 } from './hash.ts'
 
@@ -44,8 +44,8 @@ describe('hash32', () => {
     expect([hash32(''), hash32('a'), hash32('sku-1'), hash32('日本')]).toEqual([2872998923, 444641715, 1636000271, 236567117])
   })
 
-  it('returns an unsigned 32-bit integer for any string', () => {
-    fc.assert(
+  it('returns an unsigned 32-bit integer for any string', async () => {
+    await fc.assert(
       fc.property(anyText, (text) => {
         const hash = hash32(text)
         expect(Number.isInteger(hash) && hash >= 0 && hash < 2 ** 32).toBe(true)
@@ -56,8 +56,8 @@ describe('hash32', () => {
 })
 
 describe('hash53', () => {
-  it('returns a safe integer, and the same value for the same string', () => {
-    fc.assert(
+  it('returns a safe integer, and the same value for the same string', async () => {
+    await fc.assert(
       fc.property(anyText, (text) => {
         const hash = hash53(text)
         expect(Number.isSafeInteger(hash) && hash >= 0).toBe(true)

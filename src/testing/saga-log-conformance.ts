@@ -351,7 +351,7 @@ async function claimAll(log: SagaLog, name: string): Promise<StoredRun[]> {
   const claimed: StoredRun[] = []
   // An attempt to claim runs can return nothing because it lost a race with another client. Retry, as the orchestrator would at
   // its next poll.
-  for (let empty = 0; empty < 3; ) {
+  for (let empty = 0; empty < 3;) {
     const runs = await log.claim({ owner, from: [''], names: [name], limit: 3 })
     claimed.push(...runs)
     empty = runs.length === 0 ? empty + 1 : 0

@@ -130,8 +130,8 @@ export class TcpProxy {
       socket.on('error', () => this.#updateFlow())
       socket.on('close', () => this.#updateFlow())
     }
-    client.on('data', (chunk) => this.#send(chunk, pair, 'up'))
-    target.on('data', (chunk) => this.#send(chunk, pair, 'down'))
+    client.on('data', (chunk: Buffer) => this.#send(chunk, pair, 'up'))
+    target.on('data', (chunk: Buffer) => this.#send(chunk, pair, 'down'))
     this.#updateFlow()
   }
 

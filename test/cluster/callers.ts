@@ -102,7 +102,7 @@ export class Callers {
       }
     }
     const more = async (): Promise<void> => {
-      for (const least = this.results.size + 100; this.results.size < least && !this.#stopped.signal.aborted; ) await pause(20)
+      for (const least = this.results.size + 100; this.results.size < least && !this.#stopped.signal.aborted;) await pause(20)
     }
     const script = async (): Promise<void> => {
       try {

@@ -71,7 +71,7 @@ describe.skipIf(serversMissing !== null)(`three nodes with two databases${skipSu
       const ended: number[] = []
       const keepEnding = async (url: string): Promise<void> => {
         let sessions = 0
-        for (const until = performance.now() + seconds * 1_000; performance.now() < until; )
+        for (const until = performance.now() + seconds * 1_000; performance.now() < until;)
           sessions += (await Promise.all([endSessions(url), pause(endEveryMs)]))[0]
         ended.push(sessions)
       }

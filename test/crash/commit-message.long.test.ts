@@ -29,7 +29,7 @@ interface Held {
  */
 function cutsOf(message: Buffer): number[] {
   const cuts = [0]
-  for (let start = 0; start < message.length; ) {
+  for (let start = 0; start < message.length;) {
     const end = start + 1 + message.readInt32BE(start + 1)
     if (message[start] === 'E'.charCodeAt(0)) cuts.push(end)
     start = end
@@ -127,7 +127,7 @@ describe.skipIf(missing !== null)(`a connection that is cut during the message w
 
     // Cut the message after each statement in turn. The server executes the statements before the cut, and the app receives no response.
     const committed: boolean[] = []
-    for (let isLast = false; !isLast; )
+    for (let isLast = false; !isLast;)
       await submit(async ({ cuts, deliver, cutApp }, id) => {
         isLast = committed.length >= cuts.length - 1
         await deliver(cuts[committed.length])

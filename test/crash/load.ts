@@ -186,7 +186,7 @@ export class Load {
     const healthy = [...this.#open].filter(([sent]) => !this.#blocked.has(sent.key))
     const end = Promise.race([Promise.all(healthy.map(([, reply]) => reply)), process.ended])
     const isOver = end.then(() => true)
-    for (this.#lastReplyAt = performance.now(); !(await Promise.race([isOver, pause(roundMs).then(() => false)])); ) {
+    for (this.#lastReplyAt = performance.now(); !(await Promise.race([isOver, pause(roundMs).then(() => false)]));) {
       if (!this.#isSilent) continue
       const late = healthy.filter(([sent]) => this.#open.has(sent)).length
       this.broken.push(
@@ -202,7 +202,7 @@ export class Load {
 
   async #redriveAll(process: AppProcess): Promise<void> {
     const byId = new Map(this.sent.map((sent) => [`${sent.submission.command}/default/${sent.submission.id}`, sent]))
-    for (this.#lastReplyAt = performance.now(); process.exit === null; ) {
+    for (this.#lastReplyAt = performance.now(); process.exit === null;) {
       const blocking = (await this.#dead(process)).filter((deadLetter) => deadLetter.blocks)
       if (blocking.length === 0 && this.#open.size === 0) return
       if (this.#isSilent) {

@@ -11,8 +11,8 @@ import { type Program, programsOf } from './page.ts'
 /** The compiler options that `tsc --init` generates, plus the Node.js types that it recommends. */
 export const newProjectOptions: ts.CompilerOptions = {
   module: ts.ModuleKind.NodeNext,
-  target: ts.ScriptTarget.ES2023,
-  lib: ['lib.es2023.d.ts', 'lib.esnext.disposable.d.ts'],
+  target: ts.ScriptTarget.ES2025,
+  lib: ['lib.es2025.d.ts', 'lib.esnext.disposable.d.ts'],
   types: ['node'],
   strict: true,
   noUncheckedIndexedAccess: true,

@@ -21,7 +21,7 @@ const faults = {
     return forever()
   },
   'fill the memory'() {
-    for (const arrays = []; ; ) arrays.push(new Array(100_000).fill(arrays.length))
+    for (const arrays = []; ;) arrays.push(new Array(100_000).fill(arrays.length))
   },
   /** Returns normally, and ends the process during the next call. */
   'exit later'() {

@@ -46,7 +46,7 @@ describe.skipIf(why !== null)(`a server with a small disk${skipSuffix(why)}`, ()
     }
     for (let count = 0; count < 5; count++) expect(await put()).toBe(true)
     const free = fill(server.directory, 0)
-    for (let refused = 0; refused < 5; ) if (!(await put())) refused += 1
+    for (let refused = 0; refused < 5;) if (!(await put())) refused += 1
     free()
     // Restart the server, because it may have shut down when it had no space for its write-ahead log.
     await server.kill('SIGKILL')

@@ -1,12 +1,11 @@
-/** Tests the decoding of record batches. It needs no broker, but the client library needs a newer Node.js. */
-import fc from 'fast-check'
+/** Tests the decoding of record batches. It needs no broker. */
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { FetchResult } from '../../src/command-log/kafka/fetch.ts'
 import { spansOf } from '../../src/command-log/kafka/records.ts'
-import { loadClient, unsupportedNodeReason } from '../../src/connections/kafka/client.ts'
+import { loadClient } from '../../src/connections/kafka/client.ts'
 
-const skipped = unsupportedNodeReason() === null ? '' : ` (skipped: ${unsupportedNodeReason()})`
-const client = skipped === '' ? await loadClient() : (null as never)
+const client = await loadClient()
 
 function batchOf(first: number, values: readonly Buffer[], options = {}, marker?: number): Buffer {
   const records = values.map((value) => ({ topic: '', value, key: Buffer.of(0, 0, 0, marker ?? 0), timestamp: 1n }))
@@ -27,8 +26,8 @@ const spansIn = (batches: readonly Buffer[], from = 0, aborted: FetchResult['abo
 ]
 const summaryOf = (batches: readonly Buffer[]) => spansIn(batches).map(({ kind, next }) => `${kind} ${next.offset}`)
 
-describe.skipIf(skipped)(`spansOf${skipped}`, () => {
-  it('returns only committed records, from any offset and however transactions interleave', () => {
+describe('spansOf', () => {
+  it('returns only committed records, from any offset and however transactions interleave', async () => {
     // Producer 0 writes without transactions. Redpanda has control records that are neither a commit nor an abort.
     const write = fc.record({ producer: fc.integer({ min: 0, max: 3 }), does: fc.constantFrom(1, 2, 3, 'commit', 'abort', 'other') })
     const run = (writes: readonly { producer: number; does: number | string }[], start: number): void => {
@@ -60,7 +59,7 @@ describe.skipIf(skipped)(`spansOf${skipped}`, () => {
       expect(found).toEqual(committed.filter((each) => each >= from).sort((a, b) => a - b))
       expect(spans.at(-1)?.next.offset ?? from).toBe(end)
     }
-    fc.assert(fc.property(fc.array(write, { maxLength: 30, size: 'max' }), fc.nat(), run), { numRuns: 200 })
+    await fc.assert(fc.property(fc.array(write, { maxLength: 30, size: 'max' }), fc.nat(), run), { numRuns: 200 })
   })
 
   it('reports offsets that are missing before a batch or at its end, and ignores a batch that is cut off', () => {
@@ -80,7 +79,7 @@ describe.skipIf(skipped)(`spansOf${skipped}`, () => {
     expect(span).toMatchObject({ kind: 'missing', reason: expect.stringContaining('larger than 64 MiB') })
   })
 
-  it('only moves forward in a damaged batch, and does not throw', () => {
+  it('only moves forward in a damaged batch, and does not throw', async () => {
     const run = (compression: string, changes: [number, number][]): void => {
       const batch = batchOf(0, values(3), { compression })
       // The broker writes the first twelve bytes, which are the offset and the length.
@@ -89,6 +88,6 @@ describe.skipIf(skipped)(`spansOf${skipped}`, () => {
       expect(offsets).toEqual([...new Set(offsets)].sort((a, b) => a - b))
     }
     const changes = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 3 })
-    fc.assert(fc.property(fc.constantFrom('none', 'gzip', 'zstd'), changes, run), { numRuns: 500 })
+    await fc.assert(fc.property(fc.constantFrom('none', 'gzip', 'zstd'), changes, run), { numRuns: 500 })
   })
 })

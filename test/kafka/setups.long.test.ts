@@ -158,7 +158,7 @@ describe.skipIf(skipped)(`a broker${skipped}`, () => {
       for (let n = 0; n < 4; n++) await scene.send([{ key: '', body: 'x'.repeat(30_000) }])
       const notices = collectEvents('headrace:notice')
       const reader = await openLog({ url: kafka.server.url, clientId: scene.name }).reader({ app: scene.name, positions: new Map() })
-      for (let count = 0; count < 4; ) {
+      for (let count = 0; count < 4;) {
         count += (await reader.read()).filter(({ message }) => message !== null).length
         expect(reader.trouble).toBe(null)
       }

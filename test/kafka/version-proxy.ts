@@ -5,7 +5,7 @@ import { loadClient } from '../../src/connections/kafka/client.ts'
 
 function onFrames(socket: Socket, handle: (frame: Buffer) => void): void {
   let pending = Buffer.alloc(0)
-  socket.on('data', (chunk) => {
+  socket.on('data', (chunk: Buffer) => {
     pending = Buffer.concat([pending, chunk])
     while (pending.length >= 4 && pending.length >= 4 + pending.readInt32BE()) {
       const frame = pending.subarray(0, 4 + pending.readInt32BE())

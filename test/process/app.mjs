@@ -99,7 +99,7 @@ const long = query('note.long', {
   timeoutMs: 60_000,
   load: async ({ ms }) => {
     await new Promise((resolve) => setTimeout(resolve, 200))
-    for (const until = Date.now() + ms; Date.now() < until; );
+    for (const until = Date.now() + ms; Date.now() < until;);
     return process.pid
   },
 })

@@ -234,7 +234,7 @@ async function verifyRecovery(context: SimulationContext, { queue, sagas, follow
 
   // Commands may still be waiting in home, because a caller may have stopped waiting for a command that was reported as pending.
   const hasPendingWork = (): boolean => homeRows('headrace_command').length > 0 || servers.some(({ prepared }) => prepared.size > 0)
-  for (const since = world.now; hasPendingWork() && world.now - since < drainMsMax; ) await world.sleep(100)
+  for (const since = world.now; hasPendingWork() && world.now - since < drainMsMax;) await world.sleep(100)
   if (losses !== null && losses.serversAhead.size > 0) await world.sleep(lossReportMsMax)
   await sagas?.end(recoveryMsMax)
   await queue?.waitForEvents(() => rowsOf('steps', 'step').length, recoveryMsMax)

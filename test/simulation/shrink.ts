@@ -30,7 +30,7 @@ export async function shrink(first: HistoryOptions, failing: History, attemptsMa
     if (seconds < (best.options.seconds ?? Number.POSITIVE_INFINITY) && !(await stillFails({ seconds }))) break
   await stillFails({ only: new Set(best.history.executed) })
 
-  for (let parts = 2; ; ) {
+  for (let parts = 2; ;) {
     const all = [...best.history.executed]
     const size = Math.ceil(all.length / parts)
     let shorter = false

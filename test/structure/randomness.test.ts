@@ -2,7 +2,7 @@
  * A given commit must always run the same tests, so tests derive their randomness from `testSeed`. Tests may use
  * `randomUUID` for unique names.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { testSeed } from '../../src/testing/random-seed.ts'
 import { filesOf } from './tree.ts'
@@ -21,6 +21,6 @@ test('no test takes random numbers from Math.random, from randomInt or from the 
   expect(files.filter(({ text }) => unseeded.test(text)).map(({ name }) => name)).toEqual([])
 })
 
-test('a property test without an explicit seed uses the seed of the test run', () => {
-  expect(fc.sample(fc.integer(), 20)).toEqual(fc.sample(fc.integer(), { seed: testSeed, numRuns: 20 }))
+test('a property test without an explicit seed uses the seed of the test run', async () => {
+  expect(await fc.sample(fc.integer(), { numRuns: 20 })).toEqual(await fc.sample(fc.integer(), { seed: testSeed, numRuns: 20 }))
 })

@@ -134,7 +134,7 @@ function select(table: Handle, call: Call, resolve: Resolve): Promise<unknown> {
 
 async function readPages(table: Handle, where: Where, options: FindOptions, call: Call): Promise<unknown[]> {
   const rows: Row[] = []
-  for (let isAtEnd = false; !isAtEnd && rows.length < rowsMax; ) {
+  for (let isAtEnd = false; !isAtEnd && rows.length < rowsMax;) {
     const page = await table.find(where, { ...options, after: rows.at(-1) })
     rows.push(...page)
     isAtEnd = page.length !== options.limit

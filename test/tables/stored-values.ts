@@ -3,7 +3,7 @@
  * need not be, but a prediction is always right, and is never made for a value that the engine refuses.
  */
 import { isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { Row, SqlValue } from '../../src/databases/contract.ts'
 import type { ParticipantHandle } from '../../src/databases/participant-contract.ts'
@@ -184,12 +184,12 @@ export function describeStoredValues(engine: Engine): void {
     for (const [index, [type, values]] of cases.entries()) {
       const column = described[index] as ColumnSchema
       const isPredicted = (value: NonNull): boolean => predict(column, value) !== unknown
-      const ordinary = fc.sample(values.ordinary, count)
+      const ordinary = await fc.sample(values.ordinary, { numRuns: count })
       expect(
         ordinary.filter((value) => !isPredicted(value)),
         type,
       ).toEqual([])
-      const written = [...ordinary, ...fc.sample(values.unusual, 3 * count).filter(isPredicted)]
+      const written = [...ordinary, ...(await fc.sample(values.unusual, { numRuns: 3 * count })).filter(isPredicted)]
       const ids = written.map((_, id) => id)
       const rowsOf = (list: SqlValue[]): Row[] => list.map((value, id) => ({ id, [column.name]: value }))
       const stored = async () =>

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { hash32 } from '../../std/hash.ts'
@@ -109,13 +109,13 @@ class Model {
 type Step = { readonly kind: 'ask' | 'remove' | 'replace'; readonly key: number; readonly size: number }
 
 describe('S3-FIFO', () => {
-  it("keeps the same entries as a model of the paper's algorithm, and stays within its limits, for any requests", () => {
+  it("keeps the same entries as a model of the paper's algorithm, and stays within its limits, for any requests", async () => {
     const step: fc.Arbitrary<Step> = fc.record({
       kind: fc.constantFrom('ask', 'ask', 'ask', 'ask', 'remove', 'replace'),
       key: fc.nat(60),
       size: fc.integer({ min: 1, max: 40 }),
     })
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(step, { maxLength: 400 }),
         fc.integer({ min: 16, max: 40 }),

@@ -38,7 +38,7 @@ node that owns a partition.
 With --queue, the orders go through RabbitMQ, PostgreSQL or a separate SQLite
 file before they are applied. With --queue kafka, the orders are published to a
 broker that the demo starts, and only their outcomes are requested over HTTP.
-That sale has no crowd. Kafka needs Node.js 22.22, Java 17 and Maven.
+That sale has no crowd. Kafka needs Java and Maven.
 
 Examples:
   headrace demo flash-sale

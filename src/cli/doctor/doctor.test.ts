@@ -31,9 +31,9 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
 describe("the doctor's checks of the machine", () => {
   it('refuse a Node.js version that is too old, and accept newer versions', () => {
-    expect(checkNode('20.19.9').level).toBe('error')
+    expect(checkNode('25.9.0').level).toBe('error')
     expect(checkNode('18.20.0').level).toBe('error')
-    expect(['20.20.0', '20.21.0', '22.0.0', '24.1.2'].map((version) => checkNode(version).level)).toEqual(['ok', 'ok', 'ok', 'ok'])
+    expect(['26.0.0', '26.15.1', '28.1.2'].map((version) => checkNode(version).level)).toEqual(['ok', 'ok', 'ok'])
   })
 
   it('find that SQLite supports threads and sessions', async () => {

@@ -11,12 +11,11 @@ interface ConnectionLimits {
   readonly watchersMax: number
 }
 
-const nodeVersionMin = [20, 20, 0] as const
+const nodeVersionMin = 26
 
 export function checkNode(version: string = process.versions.node): Finding {
-  const parts = version.split('.').map(Number)
-  const difference = nodeVersionMin.map((part, index) => (parts[index] ?? 0) - part).find((each) => each !== 0) ?? 0
-  if (difference < 0) return finding('node', 'error', `Node ${version}`, `Install Node ${nodeVersionMin.join('.')} or newer.`)
+  if (Number.parseInt(version, 10) < nodeVersionMin)
+    return finding('node', 'error', `Node ${version}`, `Install Node ${nodeVersionMin} or newer.`)
   return finding('node', 'ok', `Node ${version}`)
 }
 

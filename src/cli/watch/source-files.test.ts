@@ -1,6 +1,6 @@
 import { mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { temporaryFolder } from '../../../test/support/apps.ts'
 import { findReferences, SourceFiles } from './source-files.ts'
@@ -76,9 +76,9 @@ test('ignores installed packages and files that the program writes, but watches 
   expect(changed()).toEqual(['packages/rules/index.js'])
 })
 
-test('finds an import regardless of the text before and after its line', () => {
+test('finds an import regardless of the text before and after its line', async () => {
   const text = fc.string({ unit: fc.constantFrom('from', 'import', 'require', '(', ' ', '\n', '"', "'", '`', '\0', '.sql', './', 'ä') })
-  fc.assert(
+  await fc.assert(
     fc.property(text, text, (before, after) => {
       expect(findReferences(`${before};\nimport a from './a.ts'\n${after}`).imports).toContain('./a.ts')
     }),

@@ -37,7 +37,7 @@ const stopTimeoutMs = 5_000
 export async function watch(terminal: Terminal, file: string): Promise<number> {
   const sources = new SourceFiles(resolveExistingFile(file))
   const shutdown = listenForShutdown()
-  for (let wasRunning = false; !shutdown.graceful.aborted; ) {
+  for (let wasRunning = false; !shutdown.graceful.aborted;) {
     const program = new WatchedProgram(terminal, wasRunning)
     const changed = await nextChange(sources, shutdown.graceful)
     wasRunning = program.isRunning
@@ -59,7 +59,7 @@ export async function watch(terminal: Terminal, file: string): Promise<number> {
  */
 async function nextChange(sources: SourceFiles, signal: AbortSignal): Promise<string | null> {
   let first: string | undefined
-  for (let changedPolls = 0; changedPolls < debouncePollsMax; ) {
+  for (let changedPolls = 0; changedPolls < debouncePollsMax;) {
     await pause(pollMs, signal)
     if (signal.aborted) return null
     const [changed] = sources.detectChanges()

@@ -1,7 +1,5 @@
 /** The Kafka log engine, which reads commands from Kafka and publishes events to Kafka. */
-import { unsupportedNodeReason } from '../../connections/kafka/client.ts'
 import { Cluster, defaultClientName } from '../../connections/kafka/cluster.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
 import { commandTopic, type LogCapabilities, type LogEngine } from '../contract.ts'
 import type { Encode } from './hooks.ts'
 import type { KafkaLogOptions } from './options.ts'
@@ -15,13 +13,11 @@ export const kafkaLogCapabilities: LogCapabilities = Object.freeze({ positions: 
  * Creates a log engine that reads commands from Kafka and publishes events to Kafka. Pass it as the `queue` option of
  * an app, or of the app's events. The engine connects when the app starts.
  *
- * Throws 'option-invalid' or 'option-unknown' for bad options, and 'engine-refused' on a Node.js version before 22.22.
+ * Throws 'option-invalid' or 'option-unknown' for bad options.
  */
 export function kafkaLog(options: KafkaLogOptions): LogEngine {
   const settings = settingsOf(options)
   const { start, passGap, decode, encode, compression } = settings
-  const unsupportedReason = unsupportedNodeReason()
-  if (unsupportedReason !== null) throw new HeadraceError('engine-refused', unsupportedReason)
   const cluster = new Cluster(settings)
   const batchLimits = new Map<string, number>()
   const topics = (app: string): ReadonlyMap<string, string | null> => settings.topics ?? new Map([[commandTopic(app), null]])

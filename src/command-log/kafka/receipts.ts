@@ -78,7 +78,7 @@ async function lastBetween(
   end: number,
 ): Promise<Buffer | null | undefined> {
   let found: Buffer | null | undefined
-  for (let offset = start; offset < end; ) {
+  for (let offset = start; offset < end;) {
     const [fetched] = (await fetchFrom(session, [{ partition, from: { offset, epoch: -1 } }], 0)) as [FetchResult]
     session.check(fetched.errorCode, readAction(partition.topic))
     let next = offset

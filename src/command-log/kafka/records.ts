@@ -102,7 +102,7 @@ export function* spansOf(client: Client, { batches, aborted }: Pick<FetchResult,
 }
 
 function* completeBatches(bytes: Buffer): Generator<Buffer> {
-  for (let start = 0; start + fields.epoch <= bytes.length; ) {
+  for (let start = 0; start + fields.epoch <= bytes.length;) {
     const end = start + fields.epoch + bytes.readUInt32BE(start + fields.length)
     if (end > bytes.length) return
     yield bytes.subarray(start, end)

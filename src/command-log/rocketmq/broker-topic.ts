@@ -167,7 +167,7 @@ export class BrokerTopic {
     if (status?.getCode() !== Code.MESSAGE_NOT_FOUND)
       checkStatus(status, `read the topic '${nameInRocketmq(this.#topic)}' as the group '${group}'`)
     const messages = responses.flatMap((each) => each.getMessage() ?? [])
-    const converted = await Promise.all(messages.map((message) => toLogMessage(this.#topic, this.#queueName(message), message)))
+    const converted = messages.map((message) => toLogMessage(this.#topic, this.#queueName(message), message))
     // Compute the age of the messages from RocketMQ's timestamps only, so that the local clock does not matter.
     const now = msOf(responses.find((each) => each.hasDeliveryTimestamp())?.getDeliveryTimestamp()) ?? Date.now()
     const systemProperties = messages.flatMap((message) => message.getSystemProperties() ?? [])

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { decompress } from './compression.ts'
 
@@ -22,19 +22,19 @@ describe.each([
 ])('a body that the Java producer compressed with %s', (format, base64) => {
   const body = Buffer.from(base64, 'base64')
 
-  test('is decompressed', async () => {
-    expect(`${(await decompress(body)).body}`).toBe(text)
+  test('is decompressed', () => {
+    expect(`${decompress(body).body}`).toBe(text)
   })
 
-  test('is undecodable if its end is missing, and the reason names the format', async () => {
-    for (let length = 4; length < body.length; length++) expect((await decompress(body.subarray(0, length))).undecodable).toContain(format)
+  test('is undecodable if its end is missing, and the reason names the format', () => {
+    for (let length = 4; length < body.length; length++) expect(decompress(body.subarray(0, length)).undecodable).toContain(format)
   })
 
   test('does not affect the next body if it is damaged', () =>
     fc.assert(
-      fc.asyncProperty(fc.nat(body.length - 1), fc.nat(255), async (at, byte) => {
-        await decompress(Buffer.from(body).fill(byte, at, at + 1))
-        expect(`${(await decompress(body)).body}`).toBe(text)
+      fc.asyncProperty(fc.nat(body.length - 1), fc.nat(255), (at, byte) => {
+        decompress(Buffer.from(body).fill(byte, at, at + 1))
+        expect(`${decompress(body).body}`).toBe(text)
       }),
     ))
 })
@@ -55,19 +55,19 @@ const repeated = {
   ZSTD: (count: number) => hex(`28b52ffd0058${'02001061'.repeat(count / 2 ** 17)}${littleEndian((count % 2 ** 17) * 8 + 3, 3)}61`),
 }
 
-test.each(Object.entries(repeated))('decompresses at most 4 MiB of %s', async (_, frameOf) => {
-  expect((await decompress(frameOf(bytesMax))).body?.equals(Buffer.alloc(bytesMax, 'a'))).toBe(true)
-  for (const count of [bytesMax + 1, 20 * bytesMax]) expect((await decompress(frameOf(count))).undecodable).toContain(`${bytesMax} bytes`)
+test.each(Object.entries(repeated))('decompresses at most 4 MiB of %s', (_, frameOf) => {
+  expect(decompress(frameOf(bytesMax)).body?.equals(Buffer.alloc(bytesMax, 'a'))).toBe(true)
+  for (const count of [bytesMax + 1, 20 * bytesMax]) expect(decompress(frameOf(count)).undecodable).toContain(`${bytesMax} bytes`)
 })
 
-test('reads LZ4 blocks that are stored without compression', async () => {
-  expect(await decompress(hex('04224d18607073010000807b010000807d00000000'))).toEqual({ body: Buffer.from('{}') })
+test('reads LZ4 blocks that are stored without compression', () => {
+  expect(decompress(hex('04224d18607073010000807b010000807d00000000'))).toEqual({ body: Buffer.from('{}') })
 })
 
-test.each(['0000', '0200'])('refuses the LZ4 distance %s, which points outside of the content', async (distance) => {
-  expect((await decompress(lz4Frame(`1061${distance}00`))).undecodable).toContain('LZ4')
+test.each(['0000', '0200'])('refuses the LZ4 distance %s, which points outside of the content', (distance) => {
+  expect(decompress(lz4Frame(`1061${distance}00`)).undecodable).toContain('LZ4')
 })
 
-test('returns a body that is already decompressed', async () => {
-  expect(await decompress(Buffer.from('{}'))).toEqual({ body: Buffer.from('{}') })
+test('returns a body that is already decompressed', () => {
+  expect(decompress(Buffer.from('{}'))).toEqual({ body: Buffer.from('{}') })
 })

@@ -2,7 +2,7 @@
  * Decompresses message bodies. The proxy reports every compressed body as gzip, although the Java producer uses zlib,
  * LZ4 or ZSTD. So the first bytes of the body determine the format.
  */
-import { unzipSync } from 'node:zlib'
+import { unzipSync, zstdDecompressSync } from 'node:zlib'
 import type { LogMessage } from '../contract.ts'
 import { decodeLz4 } from './lz4.ts'
 
@@ -11,9 +11,9 @@ const decompressedBytesMax = 4 * 1024 ** 2
 
 type Decode = (bytes: Buffer, bytesMax: number) => Buffer
 
-/** Rejects only if a decoder cannot be loaded. A body that cannot be decompressed is returned unchanged, with the reason. */
-export async function decompress(bytes: Buffer): Promise<Pick<LogMessage, 'body' | 'undecodable'>> {
-  const [format, decode] = await decoderOf(bytes)
+/** A body that cannot be decompressed is returned unchanged, with the reason. */
+export function decompress(bytes: Buffer): Pick<LogMessage, 'body' | 'undecodable'> {
+  const [format, decode] = decoderOf(bytes)
   try {
     return { body: decode(bytes, decompressedBytesMax) }
   } catch {
@@ -22,23 +22,11 @@ export async function decompress(bytes: Buffer): Promise<Pick<LogMessage, 'body'
   }
 }
 
-async function decoderOf(body: Buffer): Promise<[format: string, decode: Decode]> {
+function decoderOf(body: Buffer): [format: string, decode: Decode] {
   const magicNumber = body.toString('hex', 0, 4)
   if (magicNumber === '04224d18') return ['LZ4', decodeLz4]
-  if (magicNumber === '28b52ffd') return ['ZSTD', await loadZstd()]
+  if (magicNumber === '28b52ffd') return ['ZSTD', (bytes, maxOutputLength) => zstdDecompressSync(bytes, { maxOutputLength })]
   if (/^(?:1f8b|[0-7]8)/.test(magicNumber)) return ['gzip or zlib', (bytes, maxOutputLength) => unzipSync(bytes, { maxOutputLength })]
   // A body can be marked as compressed although a proxy has already decompressed it.
   return ['plain text', (bytes) => bytes]
-}
-
-/** Node.js 20 has no ZSTD, so the reference decoder is loaded as WebAssembly when a message needs it. */
-async function loadZstd(): Promise<Decode> {
-  const decoder = new (await import('zstddec')).ZSTDDecoder()
-  await decoder.init()
-  return (bytes, bytesMax) => {
-    const content = decoder.decode(bytes, bytesMax)
-    // The library reports every failure as empty content.
-    if (content.length === 0) throw new RangeError('The ZSTD frame has no content')
-    return Buffer.from(content)
-  }
 }

@@ -67,7 +67,7 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
 
   async function readFor(reader: LogReader, ms: number): Promise<LogEntry[]> {
     const entries: LogEntry[] = []
-    for (const until = performance.now() + ms; performance.now() < until; ) entries.push(...(await readMessages(reader)))
+    for (const until = performance.now() + ms; performance.now() < until;) entries.push(...(await readMessages(reader)))
     return entries
   }
 

@@ -16,7 +16,7 @@ export const nameInRocketmq = (name: string): string => name.replaceAll('.', '_'
  * Converts a RocketMQ message to a `LogMessage`. `topic` is the topic name that the app uses. `queue` is a
  * human-readable name of the queue that holds the message.
  */
-export async function toLogMessage(topic: string, queue: string, message: definition.Message): Promise<LogMessage> {
+export function toLogMessage(topic: string, queue: string, message: definition.Message): LogMessage {
   const system = message.getSystemProperties() ?? new definition.SystemProperties()
   const messageId = system.getMessageId()
   // The producer can choose any message id, so replace an invalid id with its digest.
@@ -27,8 +27,7 @@ export async function toLogMessage(topic: string, queue: string, message: defini
     if (value !== undefined) headers[name] = value
   }
   const bytes = Buffer.from(message.getBody_asU8())
-  const content =
-    system.getBodyEncoding() === definition.Encoding.GZIP ? await decompress(bytes) : { body: bytes.length === 0 ? null : bytes }
+  const content = system.getBodyEncoding() === definition.Encoding.GZIP ? decompress(bytes) : { body: bytes.length === 0 ? null : bytes }
   const place = `message ${id}, offset ${system.getQueueOffset()} of ${queue}`
   return { topic, id, place, key: system.getMessageGroup() ?? '', headers, ...content }
 }

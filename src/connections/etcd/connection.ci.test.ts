@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import { connect as connectHttp2, createServer as createHttp2Server } from 'node:http2'
+import { connect as connectHttp2, createServer as createHttp2Server, type ServerHttp2Stream } from 'node:http2'
 import type { AddressInfo, Server as NetServer } from 'node:net'
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
@@ -118,7 +118,7 @@ describe.skipIf(missing !== null)(`a connection to etcd${missing === null ? '' :
   it('ends a watch when requests move to another member, because a failure of the old member would go unnoticed', async () => {
     const etcd = connectHttp2(`http://127.0.0.1:${server.port}`).on('error', () => {})
     const onlyWatches = createHttp2Server().listen(0, '127.0.0.1')
-    onlyWatches.on('stream', (stream, headers) => {
+    onlyWatches.on('stream', (stream: ServerHttp2Stream, headers) => {
       stream.on('error', () => {})
       if (headers[':path']?.endsWith('/Watch') !== true) return stream.respond({ ':status': 503 }, { endStream: true })
       stream.respond({ ':status': 200 })

@@ -1,9 +1,8 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { kafkaLog } from '../../entries/kafka.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { unsupportedNodeReason } from './client.ts'
 import { kafkaUrl } from './url.ts'
 
 it('parses a broker list with spaces, default ports and IPv6 addresses', () => {
@@ -45,7 +44,7 @@ it.each([
   expect(() => kafkaLog({ url })).toThrow(message)
 })
 
-it('parses or refuses any password, and never shows the password or mistakes it for a host', () => {
+it('parses or refuses any password, and never shows the password or mistakes it for a host', async () => {
   const pieces = fc.array(fc.constantFrom(...':/?#@&=,%[] 1a'.split(''), 'secret', 'sslmode=require'), { maxLength: 6 })
   const password = fc.tuple(pieces, pieces).map(([before, after]) => `${before.join('')}secret${after.join('')}`)
   const check = (text: string): void => {
@@ -56,17 +55,5 @@ it('parses or refuses any password, and never shows the password or mistakes it 
       expect(error.message).not.toContain('secret')
     }
   }
-  fc.assert(fc.property(password, check), { seed: 34, numRuns: repeatCount({ some: 500, all: 3_000 }) })
-})
-
-it('supports only the Node.js versions that the Kafka client supports', () => {
-  expect(
-    ['20.20.2', '22.21.0', '22.22.0', '23.11.0', '24.5.0', '24.6.0', '26.0.0'].filter((each) => unsupportedNodeReason(each) === null),
-  ).toEqual(['22.22.0', '24.6.0', '26.0.0'])
-})
-
-const onNewer = unsupportedNodeReason() === null ? ' (skipped: only before Node.js 22.22)' : ''
-
-it.skipIf(onNewer)(`refuses to create a Kafka log on an older Node.js version${onNewer}`, () => {
-  expect(() => kafkaLog({ url: 'kafka://one' })).toThrow(/^Kafka needs Node.js 22.22 .* This is Node.js \d/)
+  await fc.assert(fc.property(password, check), { seed: 34, numRuns: repeatCount({ some: 500, all: 3_000 }) })
 })

@@ -1,5 +1,5 @@
 /** Tests Headrace's tables in a PostgreSQL database whose encoding cannot represent every Unicode character. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { newDatabaseIn } from '../../../test/support/shared-servers.ts'
@@ -19,10 +19,10 @@ import { participantSagaLog } from '../../transaction/orchestrator/sql-saga-log.
 import { postgresSagaSql } from '../../transaction/orchestrator/tables.ts'
 import { ServerEncoding, unescapedJson } from './encoding.ts'
 
-it("encodes any text using only characters of the server's encoding, and decodes it to the same text", () => {
+it("encodes any text using only characters of the server's encoding, and decodes it to the same text", async () => {
   const encoding = new ServerEncoding(new Set(['é']))
   const pieces = ['\\', '"', 'u', '\\u20AC', '\\uD83D\\uDE00', '\0', '\ud83d', '\ude00', 'é', '€', '😀', 'headrace-json:']
-  fc.assert(
+  await fc.assert(
     fc.property(fc.string({ unit: fc.constantFrom(...pieces) }), (text) => {
       const json = JSON.stringify({ text })
       expect(encoding.encodeJson(json) + encoding.encodeText(text)).not.toMatch(/[€\ud800-\udfff]/)

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { keys, readAs, values } from '../test-support/column-values.ts'
 import type { SqlValue } from '../contract.ts'

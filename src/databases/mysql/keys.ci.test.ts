@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { mysqld, serverMissing } from '../../dev-servers/test-support/servers.ts'

@@ -1,5 +1,5 @@
 /** Tests that the user variables of stored programs do not outlast their scope, with and without the server's list of variables. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll } from 'vitest'
 import { keys, readAs, values } from '../test-support/column-values.ts'
 import { keyConformance } from '../test-support/key-conformance.ts'

@@ -1,5 +1,5 @@
 /** Realistic sample keys and values. Each engine's tests use them to describe their columns to the suite in `key-conformance.ts`. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { SqlValue } from '../contract.ts'
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values)

@@ -5,7 +5,7 @@
  * engine compares each value. It then makes random calls to all database methods, and compares the results with a
  * model. The model applies the rows one by one, and relies only on the comparisons that the engine reported.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { testSeed as seed } from '../../testing/random-seed.ts'

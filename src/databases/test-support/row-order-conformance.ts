@@ -2,7 +2,7 @@
  * Tests that one call of a database method gives the result of its rows, written one at a time. The rows have few
  * different keys, in several spellings, so that most calls repeat a key.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import type { Engine } from '../../../test/support/tables.ts'

@@ -1,5 +1,5 @@
 /** Tests that selections give the rows that the engine's own sort gives, and that a locked list has existed. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Engine } from '../../../test/support/tables.ts'
 import { repeatCount } from '../../../test/support/tiers.ts'
@@ -99,7 +99,7 @@ export function selectionConformance(engine: Engine): void {
         `${engine === 'postgres' ? size : ''} create table if not exists bid (id integer primary key, ${columns.map(([type], index) => `c${index} ${type}`).join(', ')})`,
       )
       const numRuns = repeatCount({ some: 25, all: 150 })
-      const samples = columns.map(([, values]) => fc.sample(values, { seed: testSeed, numRuns: 2 * numRuns }))
+      const samples = await Promise.all(columns.map(([, values]) => fc.sample(values, { seed: testSeed, numRuns: 2 * numRuns })))
       await committed(async (shop) => {
         const rowAt = (id: number): Row => Object.fromEntries([['id', id], ...samples.map((values, index) => [`c${index}`, values[id]])])
         await shop.insertMany(

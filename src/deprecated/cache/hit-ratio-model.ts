@@ -232,7 +232,7 @@ function zipfRanks(keys: number, exponent: number): Rank[] {
   const weights: { weight: number; keys: number }[] = []
   let total = 0
   const growth = Math.max(1.01, keys ** (1 / (ranksMax / 2)))
-  for (let first = 1; first <= keys; ) {
+  for (let first = 1; first <= keys;) {
     const next = Math.min(keys + 1, Math.max(first + 1, Math.floor(first * growth)))
     const middle = Math.sqrt(first * (next - 1))
     const weight = middle ** -exponent

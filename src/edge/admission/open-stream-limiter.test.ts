@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { type Stream, StreamSlots } from './open-stream-limiter.ts'
 
@@ -9,8 +9,8 @@ interface Seen extends Stream {
 
 const step = fc.oneof({ weight: 3, arbitrary: fc.constantFrom('a', 'a', 'b', 'c', 'd') }, fc.nat(20))
 
-it('never refuses a tenant below its fair share, and holds at most twice its limit while evicted streams drain', () => {
-  fc.assert(
+it('never refuses a tenant below its fair share, and holds at most twice its limit while evicted streams drain', async () => {
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 8 }), fc.array(step, { maxLength: 120, size: 'max' }), (max, steps) => {
       const streams = new StreamSlots(max)
       const all: Seen[] = []

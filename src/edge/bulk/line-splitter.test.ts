@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LineSplitter } from './line-splitter.ts'
 
@@ -23,9 +23,9 @@ function split(bytes: Buffer, cuts: readonly number[], max: number, trimmed = fa
   return lines
 }
 
-test('returns the same lines wherever the stream is cut into chunks', () => {
+test('returns the same lines wherever the stream is cut into chunks', async () => {
   const line = fc.string({ unit: fc.constantFrom('a', 'ü', '€', '{', ' '), maxLength: 12 })
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(line, { maxLength: 12 }),
       fc.boolean(),
@@ -43,9 +43,9 @@ test('returns the same lines wherever the stream is cut into chunks', () => {
 
 const everyNth = (size: number, { length }: Buffer): number[] => Array.from({ length: Math.floor(length / size) }, (_, n) => (n + 1) * size)
 
-test('returns the same lines for every encoding, line ending and chunk size', () => {
+test('returns the same lines for every encoding, line ending and chunk size', async () => {
   const line = fc.constantFrom('', '{"a":"😀\u0a0d"}', '{"b":"\\"{"}', ' [1]', 'text')
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(line, { maxLength: 6 }).map((lines) => [...lines, '{}']),
       fc.constantFrom('\n', '\r\n', '\r'),
@@ -62,10 +62,10 @@ test('returns the same lines for every encoding, line ending and chunk size', ()
   )
 })
 
-test('splits arbitrary bytes into the same lines regardless of the chunk size', () => {
+test('splits arbitrary bytes into the same lines regardless of the chunk size', async () => {
   const byte = fc.constantFrom(...Buffer.from('\r\r\n\n{}"\\a \ufeff'), 0xff, 0xfe, 0xd8, 0)
   const start = fc.constantFrom<number[]>([], [0x7b], [0xff, 0xfe])
-  fc.assert(
+  await fc.assert(
     fc.property(start, fc.array(byte, { maxLength: 30, size: 'max' }), fc.integer({ min: 1, max: 7 }), (head, rest, size) => {
       const bytes = Buffer.from([...head, ...rest])
       expect(split(bytes, everyNth(size, bytes), 10)).toEqual(split(bytes, [], 10))

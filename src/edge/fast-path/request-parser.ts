@@ -59,7 +59,7 @@ export function parsePlainRequest(chunk: Buffer, { headerBytesMax, bodyBytesMax 
 /** Returns null if a header is repeated, or if a header affects how the connection is handled. */
 function parseHeaders(head: string): IncomingHttpHeaders | null {
   const fields: Record<string, string> = {}
-  for (let at = head.indexOf('\n') + 1; at < head.length; ) {
+  for (let at = head.indexOf('\n') + 1; at < head.length;) {
     const colon = head.indexOf(':', at)
     const end = head.indexOf('\r', colon)
     const name = head.slice(at, colon).toLowerCase()

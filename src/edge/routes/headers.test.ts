@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { checkId, readIdempotencyKey, readPrefer } from './headers.ts'
@@ -19,8 +19,8 @@ const visible = fc
   .filter((id) => id !== '.' && id !== '..')
 
 describe('the Idempotency-Key header', () => {
-  test('yields the same id with and without quotation marks', () => {
-    fc.assert(
+  test('yields the same id with and without quotation marks', async () => {
+    await fc.assert(
       fc.property(visible, (id) => {
         expect(readIdempotencyKey(`"${id.replace(/["\\]/g, '\\$&')}"`)).toBe(id)
         if (!id.startsWith('"')) expect(readIdempotencyKey(id)).toBe(id)
@@ -28,10 +28,10 @@ describe('the Idempotency-Key header', () => {
     )
   })
 
-  test('is accepted if it is repeated with the same key, and refused if the keys differ', () => {
+  test('is accepted if it is repeated with the same key, and refused if the keys differ', async () => {
     const key = fc.oneof(visible, fc.string({ unit: fc.constantFrom('a', ',', '"', '\\'), minLength: 1, maxLength: 4 }))
     const written = (id: string, bare: boolean): string => (bare && !id.startsWith('"') ? id : JSON.stringify(id))
-    fc.assert(
+    await fc.assert(
       fc.property(key, key, fc.boolean(), fc.boolean(), (id, other, bare, otherBare) => {
         expect(readIdempotencyKey(written(id, bare))).toBe(id)
         expect(readIdempotencyKey(`${written(id, bare)}, ${written(id, otherBare)}`)).toBe(id)
@@ -92,8 +92,8 @@ describe('the Prefer header', () => {
     expect(readPrefer(header, limits)).toEqual({ waitMs, applied })
   })
 
-  test('never sets a wait that is negative or longer than waitMsMax', () => {
-    fc.assert(
+  test('never sets a wait that is negative or longer than waitMsMax', async () => {
+    await fc.assert(
       fc.property(fc.string(), (header) => {
         const { waitMs } = readPrefer(header, limits)
         expect(waitMs).toBeGreaterThanOrEqual(0)

@@ -3,7 +3,7 @@
  * refuse malformed parameters with a specific error code.
  */
 import { parse } from 'node:querystring'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parametersOf } from '../../client/query-parameters.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -11,12 +11,12 @@ import { parseQueryInput } from './query-input.ts'
 
 const read = (search: string, depthMax = 64): unknown => JSON.parse(parseQueryInput(parse(search), depthMax))
 
-test('every JSON value is unchanged after the client encodes it and the edge decodes it', () => {
+test('every JSON value is unchanged after the client encodes it and the edge decodes it', async () => {
   const name = fc.oneof(fc.constantFrom('a', 'b', '', 'a,b', '$json', '$list', '$input', 'toString', 'a b', '\ud800'), fc.string())
   const text = fc.oneof(fc.constantFrom('', 'null', '1', '"', 'a+b c&d', '\udc00', '\ufeff', 'ä🙂'), fc.string())
   const member = fc.oneof(text, fc.jsonValue({ maxDepth: 2 }))
   const fields = fc.dictionary(name, fc.oneof(member, fc.array(text, { maxLength: 3 }), fc.array(member, { maxLength: 2 })), { maxKeys: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(fields, fields, member), (input) => {
       const json = JSON.stringify(input)
       fc.pre(!json.includes('__proto__') && !json.includes('"prototype"'))
@@ -26,9 +26,9 @@ test('every JSON value is unchanged after the client encodes it and the edge dec
   )
 })
 
-test('any query string yields either JSON without a forbidden key, or a 400 error', () => {
+test('any query string yields either JSON without a forbidden key, or a 400 error', async () => {
   const part = fc.constantFrom(...'$json $list $input a __proto__ constructor a,a , 1 1e999 [ {"prototype":1} {"__proto__":1} '.split(' '))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(part, part), { maxLength: 4 }), (pairs) => {
       let input: unknown
       try {

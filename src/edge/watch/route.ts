@@ -65,7 +65,7 @@ async function identifyThroughHooks(server: Server, copy: IncomingMessage): Prom
   checks.set(copy, check)
   try {
     // Fastify may be mounted in another server, which then has checks of its own.
-    const { server: outermost = server } = copy.socket as { readonly server?: Server }
+    const outermost = copy.socket.server ?? server
     outermost.emit('request', copy, response)
     return await withTimeout(check.promise, checkMsMax, () => Promise.reject(refusal()))
   } finally {

@@ -30,7 +30,7 @@ async function truncatingProxy(at: DatabaseStore, all: boolean) {
   const server = createServer((near) => {
     const far = connect(Number(new URL(at.url).port), '127.0.0.1')
     const isLost = (): boolean => lost.has(near) || (all && isBroken)
-    near.on('data', (chunk) => {
+    near.on('data', (chunk: Buffer) => {
       if (isLost()) return
       const breaks = text !== null && chunk.includes(text)
       far.write(breaks ? chunk.subarray(0, -endBytes) : chunk)

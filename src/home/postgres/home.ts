@@ -21,6 +21,7 @@ import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpochLock } from '../../databases/postgres/epoch-locks.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { crashPoint } from '../../std/crash-point.ts'
+import { endOfTurn } from '../../std/async/coalescer.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -162,7 +163,7 @@ export class PostgresHome implements DecidingHome {
     const write: WriteRotation = (build) => this.#write(async (changes) => ({ result: undefined, rotation: await build(changes) }))
     this.#expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
     const source = { app, identity, participant, writer, lifetime }
-    detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(new Promise(setImmediate)))))
+    detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(endOfTurn()))))
     this.#sealed = new SealedOutcomes(source, sealed, retentionMs, options.partition)
     detach(this.#runInBackground(this.#sealed.load()))
     lifetime.every(pagesEveryMs, 'idle', () => this.#runInBackground(writePages({ ...source, outcomes, write })))

@@ -102,7 +102,7 @@ export function locatorReader(source: ReadSource): ReadLocators {
     const { rotation } = writer.row
     if (!hasPages(rotation, segment.table, segment.segment)) return 0
     const cycle = cycleName(identity, rotation, segment.table)
-    for (let shard = 0; shard < shardCount; ) {
+    for (let shard = 0; shard < shardCount;) {
       const key = { ...segment, cycle, shard }
       const next = sql.decodePage(key, await queryRow(isWanted, () => sql.pageAt(key)), onFingerprint)
       if (next === null) return shard
@@ -112,7 +112,7 @@ export function locatorReader(source: ReadSource): ReadLocators {
   }
 
   const fromIndex: ReadLocators = async ({ table, segment }, isWanted, onFingerprint) => {
-    for (let after = sql.locatorOf(segment, 0) - 1; after < sql.locatorOf(segment + 1, 0); ) {
+    for (let after = sql.locatorOf(segment, 0) - 1; after < sql.locatorOf(segment + 1, 0);) {
       const startedAt = performance.now()
       const { last, locators } = await queryRow(isWanted, () => sql.locatorsAfter(table, after, limit))
       if (last == null) return

@@ -12,6 +12,7 @@
 import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { idPageTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
+import { endOfTurn } from '../../std/async/coalescer.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { type Partition, sealedOwner } from '../partition-contract.ts'
@@ -98,7 +99,7 @@ export class SealedOutcomes {
           },
         },
       })
-      await outcomes.load(read, () => lifetime.untilClosed(new Promise(setImmediate)))
+      await outcomes.load(read, () => lifetime.untilClosed(endOfTurn()))
     }
   }
 

@@ -61,7 +61,7 @@ describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, (
     const home = await opened((await ofVersion1()).open())
     await fill(home, 7, 1)
     const pages: number[][] = []
-    for (let before: string | null | undefined; before !== null; ) {
+    for (let before: string | null | undefined; before !== null;) {
       const { found, older } = await home.history.outcomes({ limit: 10, before })
       pages.push(positionsOf(found))
       before = older

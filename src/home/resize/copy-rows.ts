@@ -62,7 +62,7 @@ async function* takePages({ query }: OldHome, table: keyof typeof tables): Async
   const text = `select * from (select *, sum(octet_length(${bulk})) over (order by ${order}) - octet_length(${bulk}) as before ${more}
 from (select * from headrace.headrace_${table} where ${order} > $1::bigint order by ${order} limit $2) as page) as summed
 where before < $3 order by ${order}`
-  for (let after = Number.MIN_SAFE_INTEGER; ; ) {
+  for (let after = Number.MIN_SAFE_INTEGER; ;) {
     const [rows = []] = await query([sql.uncachedQuery(text, after, pageRowsMax, pageBytesMax)])
     if (rows.length === 0) return
     yield rows

@@ -129,7 +129,7 @@ export class ServerLossDetector {
     const { home } = this.#dependencies
     await this.#compareLock.acquire()
     try {
-      for (let isLast = false; !isLast; ) {
+      for (let isLast = false; !isLast;) {
         const notes = await this.#notes.readFrom(home)
         isLast = notes.length < pageMax
         const found = await this.#find(notes)

@@ -299,7 +299,7 @@ describe.skipIf(why !== null)(`a full disk${skipSuffix(why)}`, () => {
       let number = 0
       for (const leave of [0, 8, 16, 24, 32, 64, 128]) {
         const free = fill(dataDir, leave * 1024)
-        for (let refused = 0; refused < 3; ) {
+        for (let refused = 0; refused < 3;) {
           number += 1
           try {
             const batch = await home.begin(names, [])

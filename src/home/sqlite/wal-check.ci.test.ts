@@ -2,7 +2,7 @@ import fs, { copyFileSync, mkdtempSync, readFileSync, rmSync, truncateSync, writ
 import { syncBuiltinESMExports } from 'node:module'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import { examineWal, isDamaged } from './wal-check.ts'
@@ -87,8 +87,8 @@ describe('a write-ahead log', () => {
     expect(examined(Buffer.alloc(4096, 'not a log'))).toBeNull()
   })
 
-  it('is torn, not damaged, wherever the last write stopped', () => {
-    fc.assert(
+  it('is torn, not damaged, wherever the last write stopped', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: headerBytes, max: log.length - 1 }), (length) => {
         const report = examined(log.subarray(0, length))
         expect(report?.badFrame).toBeNull()
@@ -97,10 +97,10 @@ describe('a write-ahead log', () => {
     )
   })
 
-  it('is torn, not damaged, when only the last commit is incomplete', () => {
+  it('is torn, not damaged, when only the last commit is incomplete', async () => {
     const lastBegins = commits.at(-2) as number
     const lastEnds = commits.at(-1) as number
-    fc.assert(
+    await fc.assert(
       // Skip the first 8 bytes of the frame header, which include the database size. Changing that field would turn an ordinary
       // frame into a commit frame.
       fc.property(fc.integer({ min: lastBegins, max: lastEnds - 1 }), fc.integer({ min: 8, max: frameBytes - 1 }), (frame, offset) => {
@@ -112,9 +112,9 @@ describe('a write-ahead log', () => {
     )
   })
 
-  it('is damaged at the frame whose page has a wrong byte, and the report counts the lost commits', () => {
+  it('is damaged at the frame whose page has a wrong byte, and the report counts the lost commits', async () => {
     const frames = commits.at(-1) as number
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(frames - 1), fc.integer({ min: 24, max: frameBytes - 1 }), (frame, offset) => {
         const report = examined(withByteFlipped(frameStart(frame) + offset))
         expect(report).toEqual({ goodFrames: frame, badFrame: frame, commitsAfter: commits.filter((end) => end > frame).length })
@@ -142,9 +142,9 @@ describe('a write-ahead log', () => {
     database.close()
   })
 
-  it('is damaged when a byte of a frame header is wrong', () => {
+  it('is damaged when a byte of a frame header is wrong', async () => {
     const frames = commits.at(-3) as number
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(frames - 1), fc.nat(23), (frame, offset) => {
         const report = examined(withByteFlipped(frameStart(frame) + offset))
         expect(report?.goodFrames).toBe(frame)
@@ -208,9 +208,9 @@ describe('a write-ahead log', () => {
     database.close()
   })
 
-  it('has exactly the valid frames that SQLite itself would read', () => {
+  it('has exactly the valid frames that SQLite itself would read', async () => {
     const frames = commits.at(-1) as number
-    fc.assert(
+    await fc.assert(
       fc.property(fc.nat(frames - 1), fc.nat(frameBytes - 1), (frame, offset) => {
         const report = examined(withByteFlipped(frameStart(frame) + offset))
         const good = report?.goodFrames ?? 0

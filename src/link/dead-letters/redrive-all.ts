@@ -120,7 +120,7 @@ export class RedriveRun {
 
   /** Calls `onEnd` for each dead letter that is dealt with. Throws 'overloaded' if the owner has no capacity for `stalledMsMax`. */
   async redrive(deadLetters: readonly RedriveItem[], onEnd?: OnEnd): Promise<void> {
-    for (let remaining = markUnblockedKeys(deadLetters), idlePasses = 0; remaining.length > 0; ) {
+    for (let remaining = markUnblockedKeys(deadLetters), idlePasses = 0; remaining.length > 0;) {
       const deferred = await this.#runPass(remaining, deadLetters.length, onEnd)
       idlePasses = deferred.length < remaining.length ? 0 : idlePasses + 1
       if (idlePasses > 0) await pause(backoffMs(idlePasses - 1, retryBackoff.baseMs, retryBackoff.maxMs), this.#signal)
@@ -139,7 +139,7 @@ export class RedriveRun {
     let next: RedriveItem[] = []
     let size = pageSizeMin
     const deferIfBlocked = (deadLetter: RedriveItem): boolean => deferredKeys.has(deadLetter.key) && deferred.push(deadLetter) > 0
-    for (let cursor = 0; ; ) {
+    for (let cursor = 0; ;) {
       next = next.filter((deadLetter) => !deferIfBlocked(deadLetter))
       for (; next.length < size && cursor < deadLetters.length; cursor++)
         if (!deferIfBlocked(deadLetters[cursor] as RedriveItem)) next.push(deadLetters[cursor] as RedriveItem)

@@ -130,10 +130,10 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
   })
 
   // The remaining tests keep the server busy, or change all of its data.
-  it.sequential.each([
+  it.each([
     ['deliver a grant that occurred while the watch was broken', false],
     ['report a gap if such a grant was compacted in the meantime', true],
-  ])('%s', async (key, isCompacted) => {
+  ])('%s', { concurrent: false }, async (key, isCompacted) => {
     const { proxy, url } = await proxied()
     const [a, b] = [clientAt(server.url), clientAt(url)]
     await a.acquire(key, 1)
@@ -159,7 +159,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await poll(() => b.received).toContain(b.id(2))
   })
 
-  it.sequential('grant a shared lock to more processes than one etcd transaction can notify', async () => {
+  it('grant a shared lock to more processes than one etcd transaction can notify', { concurrent: false }, async () => {
     const writer = clientAt(server.url)
     await writer.acquire('crowd', 1)
     const readers = Array.from({ length: 135 }, () => clientAt(server.url))
@@ -168,7 +168,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     await poll(() => readers.filter(({ received, id }) => !received.includes(id(1))).length).toBe(0)
   })
 
-  it.sequential('serve high-latency clients while a low-latency client keeps the key busy', async () => {
+  it('serve high-latency clients while a low-latency client keeps the key busy', { concurrent: false }, async () => {
     const relay = await startRequestProxy(server.port)
     const [near, reader, writer] = [
       clientAt(server.url),
@@ -197,7 +197,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     }
   })
 
-  it.sequential('skip a process that died while it held a claim on the next write, and delete that claim', async () => {
+  it('skip a process that died while it held a claim on the next write, and delete that claim', { concurrent: false }, async () => {
     const connection = etcdConnection({ url: server.url, prefix: 'claimed/', timeoutMs: 20_000 })
     onFinished(() => connection.close())
     await new WriteQueue(connection, new KeyLeases(connection, 600_000), 'dead').wait('claiming', 'key', 'claimed/lock/key', {
@@ -211,7 +211,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(await keysUnder('claimed/')).toEqual(['claimed/lock/key'])
   })
 
-  it.sequential('acquire a new etcd lease immediately if their etcd lease was revoked', async () => {
+  it('acquire a new etcd lease immediately if their etcd lease was revoked', { concurrent: false }, async () => {
     const { proxy, url } = await proxied()
     const a = clientAt(url)
     await a.acquire('revoked', 1)
@@ -223,7 +223,7 @@ describe.skipIf(missing !== null)(`locks on etcd${missing === null ? '' : ` (${m
     expect(pieces).toBeLessThan(100)
   })
 
-  it.sequential('continue with higher tokens after etcd has lost all data', async () => {
+  it('continue with higher tokens after etcd has lost all data', { concurrent: false }, async () => {
     const [mine, theirs] = [1, 2].map(() => createLocks(etcdLocks({ url: server.url }), { ttlMs: 600_000, waitMs: 60_000 }))
     onFinished(async () => {
       await Promise.all([mine?.close(), theirs?.close()])

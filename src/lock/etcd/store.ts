@@ -113,7 +113,7 @@ export class LockStore {
     let snapshot = this.#snapshots.get(key) ?? absent
     let claim: bigint | null = null
     let conflicts = 0
-    for (let mayBeDone = false; ; ) {
+    for (let mayBeDone = false; ;) {
       removeRevivedClients(dead, snapshot.state)
       const now = performance.now()
       const change = new StateChange(snapshot.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
@@ -158,7 +158,7 @@ export class LockStore {
   async list(max: number): Promise<LockStatus[]> {
     const operation = 'listing locks'
     const locks: LockStatus[] = []
-    for (let from = this.#prefix; ; ) {
+    for (let from = this.#prefix; ;) {
       const { found } = await this.#connection.call(
         operation,
         transaction([], [get(from, { end: prefixEnd(this.#prefix), limit: pageKeys })]),

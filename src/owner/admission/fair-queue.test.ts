@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { FairQueue } from './fair-queue.ts'
 
@@ -43,9 +43,9 @@ it.each([
   expect(queueOf(queued).countAhead(itemOf(arrival).entry)).toBe(expected)
 })
 
-it('returns every item that was not deleted once, and in order for each tenant and key', () => {
+it('returns every item that was not deleted once, and in order for each tenant and key', async () => {
   const step = fc.oneof(fc.stringMatching(/^[abc][xyz]$/), fc.nat(), fc.constant(null))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 80, size: 'max' }), (steps) => {
       const queue = new FairQueue<Item>()
       const waiting: Item[] = []

@@ -149,8 +149,7 @@ function nextSegment(attempt: AttemptState): readonly Command[] | undefined {
  * the error, or null if that command is not known.
  */
 type SegmentFailure =
-  | { readonly violation: Violation }
-  | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
+  { readonly violation: Violation } | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
 
 /**
  * Applies all commands except those that fail or violate a constraint, by splitting the commands into parts. The parts

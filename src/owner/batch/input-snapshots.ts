@@ -87,7 +87,7 @@ export class InputSnapshot {
    */
   #copyParents(copies: Map<unknown, object>): void {
     const childrenFirst = [...this.#contents].reverse()
-    for (let known = 0; known < copies.size; ) {
+    for (let known = 0; known < copies.size;) {
       known = copies.size
       for (const [object, content] of childrenFirst)
         if (!copies.has(object) && content.some((item) => copies.has(item))) copies.set(object, emptyLike(object))

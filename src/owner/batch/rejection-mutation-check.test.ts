@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { impureRejections, snapshotState } from './rejection-mutation-check.ts'
 
@@ -61,8 +61,8 @@ const order = (spoils: Order['spoils']): fc.Arbitrary<Order> =>
   })
 
 describe('a decide() that rejects before its first change', () => {
-  it('is never reported as impure, for any orders and with maps, sets and nested state', () => {
-    fc.assert(
+  it('is never reported as impure, for any orders and with maps, sets and nested state', async () => {
+    await fc.assert(
       fc.property(
         fc.nat(30),
         fc.array(order('nothing'), { maxLength: 40 }),
@@ -71,8 +71,8 @@ describe('a decide() that rejects before its first change', () => {
     )
   })
 
-  it('is never reported as impure if its decisions are random', () => {
-    fc.assert(
+  it('is never reported as impure if its decisions are random', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.boolean(), { minLength: 1, maxLength: 60 }), (coins) => {
         let toss = 0
         const decide = (state: { heads: number }): boolean => {
@@ -111,9 +111,9 @@ describe('a decide() that rejects before its first change', () => {
 
 describe('a decide() that changes the state and then rejects', () => {
   for (const spoils of ['map', 'set', 'nested', 'array', 'addition'] as const) {
-    it(`is detected, and only the responsible commands are reported (${spoils})`, () => {
+    it(`is detected, and only the responsible commands are reported (${spoils})`, async () => {
       const spoiled: Order = { sku: 'a', buyer: 'x', quantity: 99, spoils }
-      fc.assert(
+      await fc.assert(
         fc.property(fc.array(order('nothing'), { maxLength: 20 }), fc.nat(20), (orders, at) => {
           const place = Math.min(at, orders.length)
           const batch = [...orders.slice(0, place), spoiled, ...orders.slice(place)]

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { commandFor } from '../../../test/support/commands.ts'
 import { segmentsOf } from './split-into-segments.ts'
@@ -12,8 +12,8 @@ const mix = (commands: number, keys: number): fc.Arbitrary<Command[]> =>
 const positions = (input: readonly Command[]): number[] => input.map(({ entry }) => entry.position)
 
 describe('the segments of a batch', () => {
-  it('keep the order of every key, for any mix of commands', () => {
-    fc.assert(
+  it('keep the order of every key, for any mix of commands', async () => {
+    await fc.assert(
       fc.property(mix(4, 6), (input) => {
         const applied = segmentsOf(input).flat()
         for (const key of new Set(input.map((each) => each.entry.key))) {
@@ -24,8 +24,8 @@ describe('the segments of a batch', () => {
     )
   })
 
-  it('contain every command exactly once, and only one command name per segment', () => {
-    fc.assert(
+  it('contain every command exactly once, and only one command name per segment', async () => {
+    await fc.assert(
       fc.property(mix(4, 6), (input) => {
         const segments = segmentsOf(input)
         expect(positions(segments.flat()).sort((a, b) => a - b)).toEqual(positions(input))
@@ -34,16 +34,16 @@ describe('the segments of a batch', () => {
     )
   })
 
-  it('keep the order of arrival within a segment', () => {
-    fc.assert(
+  it('keep the order of arrival within a segment', async () => {
+    await fc.assert(
       fc.property(mix(4, 6), (input) => {
         for (const segment of segmentsOf(input)) expect(positions(segment)).toEqual(positions(segment).sort((a, b) => a - b))
       }),
     )
   })
 
-  it('are one per command name if no key has commands with different names, in any order of arrival', () => {
-    fc.assert(
+  it('are one per command name if no key has commands with different names, in any order of arrival', async () => {
+    await fc.assert(
       fc.property(fc.array(fc.nat(3), { minLength: 1, maxLength: 200, size: 'max' }), (commands) => {
         const input = commands.map((command, index) =>
           commandFor(index + 1, { command: `command-${command}`, key: `key-${command}-${index % 5}` }),
@@ -65,8 +65,8 @@ describe('the segments of a batch', () => {
     expect(segmentsOf([...alternating, ...others])).toHaveLength(10)
   })
 
-  it('are one more than the number of times that the command name changes on a key', () => {
-    fc.assert(
+  it('are one more than the number of times that the command name changes on a key', async () => {
+    await fc.assert(
       fc.property(mix(2, 1), (input) => {
         const changes = input.filter((each, index) => index > 0 && input[index - 1]?.entry.command !== each.entry.command).length
         expect(segmentsOf(input)).toHaveLength(input.length === 0 ? 0 : changes + 1)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { OutcomeForecast } from './forecast.ts'
 import { TimeSeries } from './time-series.ts'
@@ -69,8 +69,8 @@ test('does not assume that outcomes which are already past their retention will 
   expect(forecast.msUntil(100_000, 106_000)).toBeCloseTo(10 * minute, -3)
 })
 
-test('a time series reports the growth of a steadily rising value over any span, even with irregular samples', () => {
-  fc.assert(
+test('a time series reports the growth of a steadily rising value over any span, even with irregular samples', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 5_000 })), fc.integer({ min: 0, max: 3_600 }), (gaps, ms) => {
       const series = new TimeSeries(3_600, 0, 7)
       let at = 0

@@ -231,7 +231,7 @@ export class CommandLog {
       if (!this.#lifetime.isClosed) await this.#open()
     }
     let reportedProblem: HeadraceError | null = null
-    for (const reader = this.#reader; reader !== null && !this.#lifetime.isClosed; ) {
+    for (const reader = this.#reader; reader !== null && !this.#lifetime.isClosed;) {
       const entries = await reader.read(this.#intake.paused)
       this.#readSerial += entries.length
       const { trouble: problem } = reader

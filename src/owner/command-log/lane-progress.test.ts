@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { SetAsideEvent } from '../../home/contract.ts'
 import { LaneProgress, type TrackedEntry } from './lane-progress.ts'
@@ -10,7 +10,7 @@ const step = fc.oneof(
   fc.record({ ending: fc.array(fc.nat(), { maxLength: 4 }), fails: fc.boolean() }),
 )
 
-it('persists the position before the first unfinished entry, and stores each dead event once when it is passed', () => {
+it('persists the position before the first unfinished entry, and stores each dead event once when it is passed', async () => {
   const run = (steps: readonly (typeof step extends fc.Arbitrary<infer Step> ? Step : never)[]): void => {
     let storedPositions = '{"gone":"7"}'
     const lanes = new LaneProgress(storedPositions)
@@ -53,7 +53,7 @@ it('persists the position before the first unfinished entry, and stores each dea
       }
     }
   }
-  fc.assert(fc.property(fc.array(step, { maxLength: 60, size: 'max' }), run), { seed: 34, numRuns: 300 })
+  await fc.assert(fc.property(fc.array(step, { maxLength: 60, size: 'max' }), run), { seed: 34, numRuns: 300 })
 })
 
 it('keeps one position for any number of skipped entries, and never commits that position ahead of an open entry', () => {

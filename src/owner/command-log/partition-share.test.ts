@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { codeOf, temporaryFolder } from '../../../test/support/apps.ts'
 import type { LogMessage } from '../../command-log/contract.ts'
@@ -36,7 +36,7 @@ it('routes by tenant without reading the body', () => {
   expect(messages.map((message) => routingValueOfMessage(message, byTenant))).toEqual(['default', 'north'])
 })
 
-it('handles each command once and in order, wherever the partitions are at each change of their count', () => {
+it('handles each command once and in order, wherever the partitions are at each change of their count', async () => {
   const end = 30
   const run = (generations: number[][]): void => {
     const handled: number[] = []
@@ -61,7 +61,7 @@ it('handles each command once and in order, wherever the partitions are at each 
     expect(handled.sort(byKey)).toEqual(Array.from({ length: end }, (_, offset) => offset).sort(byKey))
     expect(log?.inherited).toEqual({})
   }
-  fc.assert(fc.property(fc.array(fc.array(fc.nat(20), { minLength: 1, maxLength: 4 }), { maxLength: 4 }), run), { numRuns: 50 })
+  await fc.assert(fc.property(fc.array(fc.array(fc.nat(20), { minLength: 1, maxLength: 4 }), { maxLength: 4 }), run), { numRuns: 50 })
 })
 
 it('does not hide a gap that only some of the old partitions have passed', () => {

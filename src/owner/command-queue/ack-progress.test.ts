@@ -1,10 +1,10 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { AckProgress } from './ack-progress.ts'
 
 describe('the acknowledged position', () => {
-  it('advances exactly up to the first unfinished message, in whatever order the messages finish', () => {
-    fc.assert(
+  it('advances exactly up to the first unfinished message, in whatever order the messages finish', async () => {
+    await fc.assert(
       fc.property(
         fc
           .uniqueArray(fc.integer({ min: 1, max: 200 }), { minLength: 1 })

@@ -155,7 +155,7 @@ export class InFlightCommands {
    */
   async #lookUpDuplicates(): Promise<void> {
     const { home, callers, retryBaseMs, retryMaxMs, stopped } = this.#context
-    for (let failures = 0; this.#duplicateIds.size > 0 && !stopped.aborted; ) {
+    for (let failures = 0; this.#duplicateIds.size > 0 && !stopped.aborted;) {
       const ids = [...this.#duplicateIds].slice(0, lookupIdsMax)
       // Remove the ids from the set of pending lookups before querying home, not afterwards. If the queue reports an id as a
       // duplicate again during the query, the id then stays in the set and gets another lookup.

@@ -231,7 +231,7 @@ export class Intake {
     const moved = { partition, key: checked.key, id, headers, body, publishedAt, availableAt: null }
     this.#forwarding += 1
     try {
-      for (let failures = 0; !delivery.signal.aborted; ) {
+      for (let failures = 0; !delivery.signal.aborted;) {
         try {
           const { duplicate } = await this.#forwarder.publish(moved, delivery.signal)
           if (duplicate) this.#inFlight.markDuplicate(checked.id)

@@ -199,7 +199,7 @@ export class CommandPartition {
 
   async #run(): Promise<void> {
     const { topic, partition, ttlMs, mayLease, onLeasedElsewhere } = this.#context
-    for (let failures = 0; !this.#lifetime.isClosed; ) {
+    for (let failures = 0; !this.#lifetime.isClosed;) {
       try {
         const lease = mayLease() ? await topic.lease({ group: commandGroup, partition, ttlMs }) : null
         if (lease === null) {
@@ -267,7 +267,7 @@ export class CommandPartition {
   async #take(session: LeaseSession, ended: AbortSignal): Promise<void> {
     const { freeCapacity, retryBaseMs, retryMaxMs } = this.#context
     let takenAt = session.startedAt
-    for (let failures = 0; !ended.aborted; ) {
+    for (let failures = 0; !ended.aborted;) {
       const free =
         session.deferred.bytes > deferredBytesMax ? 0 : Math.min(freeCapacity(), takeMessagesMax, unfinishedMax - session.progress.span)
       if (free <= 0) {
@@ -352,7 +352,7 @@ export class CommandPartition {
   /** Moves a message to the dead letters. Retries until the dead letter is durable or the lease has ended. */
   async #deadLetter(session: LeaseSession, message: QueueMessage, refusal: HeadraceError): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
-    for (let failures = 0; !session.lifetime.isClosed; ) {
+    for (let failures = 0; !session.lifetime.isClosed;) {
       try {
         await session.lease.bury(message, { code: refusal.code, message: refusal.message, attempts: 1 })
         return this.#markDone(session, message.position)
@@ -373,7 +373,7 @@ export class CommandPartition {
   /** Acknowledges the finished messages. Retries until the queue has received the acknowledgement or the lease has ended. */
   async #acknowledge(session: LeaseSession): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
-    for (let failures = 0; session.acknowledged < session.progress.ackPosition && !session.lifetime.isClosed; ) {
+    for (let failures = 0; session.acknowledged < session.progress.ackPosition && !session.lifetime.isClosed;) {
       const position = session.progress.ackPosition
       const since = performance.now()
       try {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { commandFor } from '../../../test/support/commands.ts'
@@ -58,8 +58,8 @@ function failing(
 }
 
 describe('a command that failed alone', () => {
-  it('is retried as often as configured, and then skipped or blocks its key according to onDeadLetter', () => {
-    fc.assert(
+  it('is retried as often as configured, and then skipped or blocks its key according to onDeadLetter', async () => {
+    await fc.assert(
       fc.property(fc.nat(10), fc.nat(10), fc.constantFrom<OnDeadLetter>('skip', 'block'), (attempts, retries, onDeadLetter) => {
         expect(verdictOf(failing(1, { attempts, retries, onDeadLetter }), new Error('x'))).toBe(attempts < retries ? 'retry' : onDeadLetter)
       }),

@@ -14,7 +14,7 @@ const operationsOf = ({ app }: { readonly app: { readonly link: { readonly opera
 
 async function list(script: ScriptApp, filter: Partial<CommandFilter> = {}): Promise<CommandSummary[]> {
   const all: CommandSummary[] = []
-  for (let before: string | null | undefined; before !== null; ) {
+  for (let before: string | null | undefined; before !== null;) {
     const page = await operationsOf(script).latestCommands({ limit: 2, ...filter, before })
     all.push(...page.commands)
     before = page.older

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { checkKey } from '../../cache/options.ts'
 import { tagKeyPrefix } from '../../home/cluster-contract.ts'
@@ -20,7 +20,7 @@ const affects = ({ tables, values }: Change, [table, equalities]: Read): boolean
   tables.has(table) &&
   equalities.every(([column, wanted]) => !tables.get(table)?.includes(column) || wanted.some((each) => values.has(each)))
 
-test('the index finds exactly the affected reads, and the history misses none', () => {
+test('the index finds exactly the affected reads, and the history misses none', async () => {
   const property = fc.property(fc.array(anyRead), fc.array(anyChange), anyChange, (reads, earlier, change) => {
     const [index, history, notified] = [new WatchedReads(), new ChangeHistory(), new Set<Read>()]
     for (const read of reads) index.watch([read], () => notified.add(read))
@@ -32,10 +32,10 @@ test('the index finds exactly the affected reads, and the history misses none', 
       if (earlier.some((each) => affects(each, read))) expect(history.hasChanged([read], 0)).toBe(true)
     }
   })
-  fc.assert(property, { numRuns: 200 })
+  await fc.assert(property, { numRuns: 200 })
 })
 
-test('the keys of several batches, mixed with any text, affect every read that one of the batches affects', () => {
+test('the keys of several batches, mixed with any text, affect every read that one of the batches affects', async () => {
   const junk = fc.array(
     fc.stringMatching(/^[tv]?[0-3,]*.?$/).map((text) => tagKeyPrefix + text),
     { maxLength: 2 },
@@ -44,7 +44,7 @@ test('the keys of several batches, mixed with any text, affect every read that o
     const merged = changeIn([...changes.flatMap(keysOf), ...texts], tables)
     return affects(merged, read) || !changes.some((change) => affects(change, read))
   })
-  fc.assert(property, { numRuns: 500 })
+  await fc.assert(property, { numRuns: 500 })
 })
 
 test('earlier releases accept the longest keys', () => {

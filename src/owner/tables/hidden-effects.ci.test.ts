@@ -1,5 +1,5 @@
 /** Tests that a batch gives the same result as single commands, if a default, a domain, a policy or a trigger acts on a write. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
@@ -144,7 +144,7 @@ it.skipIf(noMariadb !== null)(
     ]
     // Few kinds of calls in each history make merges likely.
     const kinds = fc.array(fc.constantFrom(...calls), { minLength: 2, maxLength: 3 })
-    const histories = fc.sample(
+    const histories = await fc.sample(
       kinds.chain((some) => fc.array(fc.constantFrom(...some), { minLength: 2, maxLength: 5 })),
       { numRuns: 200, seed: 1 },
     )

@@ -184,7 +184,7 @@ export class TableSegment {
     let active = runs
     try {
       for (;;) {
-        for (let runnable = active; runnable.length > 0; ) {
+        for (let runnable = active; runnable.length > 0;) {
           const resumed: SpeculativeRun[] = []
           for (const run of runnable) {
             if (!this.#resume(run)) continue

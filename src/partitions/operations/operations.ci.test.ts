@@ -47,7 +47,7 @@ describe('an app with partitions', () => {
     const positions = ascending((await Promise.all(inputs.map((input) => app.submit(fragile, input)))).map(({ position }) => position))
     for (const page of [{ limit: 5 }, { limit: 100, bytesMax: 12_000 }]) {
       const listed: number[] = []
-      for (let length = -1; length < listed.length; ) {
+      for (let length = -1; length < listed.length;) {
         length = listed.length
         listed.push(...(await operations.deadLetters({ ...page, after: listed.at(-1) ?? 0 })).map(({ position }) => position))
       }

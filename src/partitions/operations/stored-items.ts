@@ -82,7 +82,7 @@ async function mergePages<Field extends string, Item extends Readonly<Record<Fie
   const share = { limit: shareOf(limit), ...(bytesMax !== undefined && { bytesMax: shareOf(bytesMax) }) }
   const pages = (await owners.askAll(read({ after, ...share }))).map((page) => [...page])
   const merged: Item[] = []
-  for (let bytes = 0; ; ) {
+  for (let bytes = 0; ;) {
     const index = lowestHead(pages, (item) => item[field])
     const item = pages[index]?.shift()
     if (item === undefined) return merged

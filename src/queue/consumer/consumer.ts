@@ -119,7 +119,7 @@ export class Consumption implements AsyncDisposable {
   async #repeatUntilClosed(rebalance: () => Promise<void>): Promise<void> {
     const { limits, random, onError } = this.#options
     const { baseMs, maxMs } = engineBackoff(limits)
-    for (let failures = 0; !this.#lifetime.isClosed; ) {
+    for (let failures = 0; !this.#lifetime.isClosed;) {
       let pauseMs: number
       try {
         await rebalance()

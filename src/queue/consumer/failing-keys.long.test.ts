@@ -65,7 +65,7 @@ for (const [name, site] of Object.entries(sites)) {
         const topic = await queue.declare('many', { partitions: 4 })
         const sent = new Array<number>(keys).fill(0)
         const publish = async (): Promise<void> => {
-          for (let done = 0; done < total; ) {
+          for (let done = 0; done < total;) {
             const count = Math.min(20_000, total - done)
             await Promise.all(
               Array.from({ length: count }, () => {

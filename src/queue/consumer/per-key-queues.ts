@@ -120,7 +120,7 @@ export class KeyLanes {
   /** Takes up to `max` messages for one handler call. The messages may have several keys, and the messages of each key are in order. */
   take(max: number): LaneBatch[] {
     const taken: LaneBatch[] = []
-    for (let count = 0; count < max; ) {
+    for (let count = 0; count < max;) {
       const first = this.#ready.peek()
       const head = first?.items.peek()
       if (first === undefined || head === undefined) break

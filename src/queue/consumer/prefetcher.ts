@@ -93,7 +93,7 @@ export class Prefetcher {
     const { lease, limits, dispatcher, lanes, calls, stop } = this.#options
     let wasFull = false
     let isIdle = false
-    for (let failures = 0; !stop.aborted; ) {
+    for (let failures = 0; !stop.aborted;) {
       const isReserved = this.#releaseReservation !== null
       const capacity = isReserved ? limits.batch : this.#capacity
       if (capacity <= 0 || lanes.parked >= limits.parkedMax || dispatcher.paused) {

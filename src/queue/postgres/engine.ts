@@ -200,7 +200,7 @@ class PostgresTopic implements QueueTopic {
 
   async appendDue(schedule: string, at: number, message: NewMessage, rule = afterLatest(at)): Promise<void> {
     const { statements, timeoutMs } = this.#client
-    for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; ) {
+    for (const deadline = performance.now() + timeoutMs; performance.now() < deadline;) {
       const record = (await this.#client.query(statements.scheduleRecord, [schedule])).rows[0]?.['record'] as string
       const { appends, changes } = rule(JSON.parse(record))
       if (!appends && Object.keys(changes).length === 0) return

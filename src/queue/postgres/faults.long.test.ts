@@ -162,7 +162,7 @@ describe.skipIf(missing !== null || noDisk !== null)(`a queue on PostgreSQL with
     }
     while (confirmed.length < 20) await publish()
     const free = fill(folder, 0)
-    for (const enough = refused.length + 3; refused.length < enough; ) await publish()
+    for (const enough = refused.length + 3; refused.length < enough;) await publish()
     free()
     await expect
       .poll(

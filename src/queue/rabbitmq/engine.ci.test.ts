@@ -269,7 +269,7 @@ describe.skipIf(missing !== null)(`RabbitMQ${missing === null ? '' : ` (${missin
       const shared = { group: 'g', partition: sharedPartition, ttlMs: 60_000 }
       const [one, two] = [await topic.lease(shared), await topic.lease(shared)]
       const next = async (lease: QueueLease | null) => (await lease?.take({ messagesMax: 10, bytesMax: 1_000, waitMs: 10_000 })) ?? []
-      for (let back = 0; back < 2; )
+      for (let back = 0; back < 2;)
         for (const deadly of await next(one)) {
           await one?.putBack(deadly, { attempts: 2, crashes: 2 }, 0)
           back += 1

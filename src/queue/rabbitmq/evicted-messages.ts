@@ -113,7 +113,7 @@ export async function restoreEvicted(connection: RabbitConnection, options: Reso
       let present = await readyIn(queue)
       const all = Math.max(expected, present + evicted)
       const rejected = await rejectEvicted(channel, options, queue)
-      for (let grownAt = performance.now(); present < all && performance.now() - grownAt < quietMs; ) {
+      for (let grownAt = performance.now(); present < all && performance.now() - grownAt < quietMs;) {
         await pause(pollMs)
         const ready = await readyIn(queue)
         if (ready > present) [present, grownAt] = [ready, performance.now()]

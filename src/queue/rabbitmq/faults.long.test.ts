@@ -168,7 +168,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
 
   it('stays connected if the event loop is blocked for less than the heartbeat, and reconnects after a longer block', async () => {
     const busy = (ms: number): void => {
-      for (const end = performance.now() + ms; performance.now() < end; );
+      for (const end = performance.now() + ms; performance.now() < end;);
     }
     const { engine } = await newClient(server)
     const topic = await declare(engine, newTopic())
@@ -281,9 +281,9 @@ describe.skipIf(missing !== null)(`RabbitMQ under faults${missing === null ? '' 
       }
       // RabbitMQ persists the creation of a queue only after a few seconds. If the broker is killed before then, the queue has no
       // leader after the restart.
-      for (const start = performance.now(); performance.now() - start < queuesKnownMs; ) await load()
+      for (const start = performance.now(); performance.now() - start < queuesKnownMs;) await load()
       const restarting = server.restart({ hard })
-      for (const end = count + 200; count < end; ) await load()
+      for (const end = count + 200; count < end;) await load()
       await restarting
       expect(lease.lost.aborted).toBe(true)
       const next = await acquireLease(topic)

@@ -74,7 +74,7 @@ export class Forwarder {
   async #run(destination: string, backlog: ForwardedMessage[]): Promise<void> {
     // Wait for one microtask, so that messages that were added synchronously are sent as one batch.
     await Promise.resolve()
-    for (let batchSize = batchMax, failures = 0, refusals = 0; backlog.length > 0 && !this.#lifetime.isClosed; ) {
+    for (let batchSize = batchMax, failures = 0, refusals = 0; backlog.length > 0 && !this.#lifetime.isClosed;) {
       const sent = backlog.slice(0, batchSize)
       const { unsent, isRefused } = await this.#send(sent)
       backlog.splice(0, sent.length, ...unsent)

@@ -109,7 +109,7 @@ class QueueMove {
 
   async #moveUntil(isDone: () => boolean): Promise<void> {
     const { options } = this.#host
-    for (let idleMs = 0; !isDone(); ) {
+    for (let idleMs = 0; !isDone();) {
       if (this.#delivered.length > 0) {
         await this.#sendBatch()
         idleMs = 0

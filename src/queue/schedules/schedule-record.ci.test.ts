@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { afterLatest, scheduleFields, type ScheduleRule } from './schedule-contract.ts'
 import { startRule, dueRule } from './schedule-record.ts'
@@ -20,9 +20,9 @@ function appended(...rules: ScheduleRule[]): boolean[] {
 }
 
 describe('the record of a schedule', () => {
-  it('publishes each scheduled time exactly once, however much the clocks of the processes differ', () => {
+  it('publishes each scheduled time exactly once, however much the clocks of the processes differ', async () => {
     const clocks = fc.array(fc.integer({ min: 1, max: 60 }), { minLength: 1, maxLength: 5 })
-    fc.assert(
+    await fc.assert(
       fc.property(clocks, fc.array(fc.nat(), { minLength: 60, maxLength: 100 }), ([...hours], turns) => {
         const due = turns.map((turn) => (hours[turn % hours.length] as number)++)
         const [, ...results] = appended(startRule(hourly, hour(0)), ...due.map((at) => dueRule(hourly, hour(at))))

@@ -533,7 +533,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       await topic.append([...of('low', 2), ...of('normal', 6), ...of('high', 30)])
       const order: string[] = []
       // Take one message at a time, as a consumer with slow handlers does, and acknowledge each message immediately.
-      for (const enough = { ...takeAll, messagesMax: 1 }; order.length < 38; ) {
+      for (const enough = { ...takeAll, messagesMax: 1 }; order.length < 38;) {
         if (prefetches && order.length < 16) await eventually(hasEachPriority)
         const [next] = await own.take(enough)
         assert.ok(next !== undefined, `only ${order.length} came`)
@@ -605,7 +605,7 @@ export function engineConformance(runner: QueueRunner, name: string, harness: Qu
       const ttlMs = 3_000
       /** Returns false if the machine was so slow that the lease may have expired. Such an attempt proves nothing. */
       const outlastsTtl = async (own: QueueLease, requestedAt: number): Promise<boolean> => {
-        for (let since = requestedAt, end = performance.now() + ttlMs * 1.1; performance.now() < end; ) {
+        for (let since = requestedAt, end = performance.now() + ttlMs * 1.1; performance.now() < end;) {
           await pause(ttlMs / 5)
           const extendedAt = performance.now()
           const isHeld = await own.extend()

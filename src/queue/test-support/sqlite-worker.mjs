@@ -7,7 +7,7 @@
  *         { done: n, failed: code }  after a failed append; the next call still runs
  *
  * Each call either appends `size` messages, or takes `size` messages and acknowledges them. Output lines are written
- * synchronously. This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript.
+ * synchronously. This file imports the built package, which starts faster than the source.
  */
 import { writeSync } from 'node:fs'
 import { sqliteQueue } from 'headrace/sqlite'

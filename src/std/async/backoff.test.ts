@@ -1,10 +1,10 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { backoffMs, pause } from './backoff.ts'
 
 describe('the backoff delay before a retry', () => {
-  it('is between half and all of the exponential delay, and never exceeds maxMs', () => {
-    fc.assert(
+  it('is between half and all of the exponential delay, and never exceeds maxMs', async () => {
+    await fc.assert(
       fc.property(
         fc.nat(1_000),
         fc.integer({ min: 1, max: 60_000 }),

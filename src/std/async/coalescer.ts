@@ -72,4 +72,4 @@ export class Coalescer<Result = void> {
  * A `gather` function for a `Coalescer`. It delays the next run of the task until the end of the current turn of the
  * event loop, so that all calls from this turn share that run.
  */
-export const endOfTurn = (): Promise<void> => new Promise(setImmediate)
+export const endOfTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))

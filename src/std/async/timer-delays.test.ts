@@ -1,6 +1,6 @@
 /**
  * Tests that timers accept a negative delay. Callers compute a delay as the time until a deadline, which may have
- * passed. Node.js 24 warns if a timer is set with a negative delay.
+ * passed. Node.js warns if a timer is set with a negative delay.
  */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { pause } from './backoff.ts'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { Deque } from './deque.ts'
 
@@ -10,8 +10,8 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 )
 
 describe('a deque', () => {
-  it('behaves like an array for any sequence of push, unshift, shift and peek', () => {
-    fc.assert(
+  it('behaves like an array for any sequence of push, unshift, shift and peek', async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 600, size: 'max' }), (steps) => {
         const deque = new Deque<number>()
         const model: number[] = []

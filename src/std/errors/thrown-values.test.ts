@@ -1,5 +1,5 @@
 import { runInNewContext } from 'node:vm'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { oddThrows } from '../../../test/support/odd-throws.ts'
 import { testSeed as seed } from '../../testing/random-seed.ts'
@@ -58,7 +58,7 @@ describe('errorMessage', () => {
     expect(errorMessage(silent({ errors: Object.assign(['a'], { length: 2 ** 32 - 1 }) }))).toBe('a; and 4294967290 more')
   })
 
-  it('returns a short, non-empty string that a database can store, for any thrown value', () => {
+  it('returns a short, non-empty string that a database can store, for any thrown value', async () => {
     const unit = fc.oneof(fc.constantFrom(0, 0x20, 0x61), fc.integer({ min: 0xd7f0, max: 0xe010 }))
     const text = fc.array(unit, { maxLength: 12 }).map((units) => String.fromCharCode(...units))
     const name = fc.constantFrom('message', 'errors', 'cause', 'code', 'name', 'status', 'toString', 'constructor', 'other')
@@ -99,7 +99,7 @@ describe('errorMessage', () => {
       expect(isStorable(reason)).toBe(true)
       if (HeadraceError.is(thrown)) expect(typeof thrown.message).toBe('string')
     })
-    expect(() => fc.assert(holds, { seed, numRuns: 1_000, includeErrorInReport: true }), `with HEADRACE_SEED=${seed}`).not.toThrow()
+    await fc.assert(holds, { seed, numRuns: 1_000 })
   })
 })
 

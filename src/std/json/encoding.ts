@@ -101,7 +101,7 @@ export function signatureFault(bytes: Buffer): EncodingFault | null {
 
 /** Finds the first byte that is not valid UTF-8 (RFC 3629, section 4). Returns null if all bytes are valid. */
 export function utf8Fault(bytes: Buffer): EncodingFault | null {
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const lead = bytes[at] as number
     const length = lead < 0x80 ? 1 : lead < 0xc2 ? 0 : lead < 0xe0 ? 2 : lead < 0xf0 ? 3 : lead < 0xf5 ? 4 : 0
     let valid = Math.min(length, 1)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { utf8Of } from './encoding.ts'
@@ -15,8 +15,8 @@ function codeOf(body: string | Buffer, depthMax = 32): string {
   return 'none'
 }
 
-test('parseBody returns the same value as JSON.parse for any JSON without forbidden keys', () => {
-  fc.assert(
+test('parseBody returns the same value as JSON.parse for any JSON without forbidden keys', async () => {
+  await fc.assert(
     fc.property(fc.json({ depthSize: 'small' }), (text) => {
       fc.pre(!/__proto__|constructor/.test(text))
       expect(parseBody(Buffer.from(text), 1_000)).toEqual(JSON.parse(text))
@@ -33,7 +33,7 @@ describe('bodyText', () => {
     }
   }
 
-  test('returns the same text or error from the fast path for flat JSON as from a full parse', () => {
+  test('returns the same text or error from the fast path for flat JSON as from a full parse', async () => {
     const name = fc.constantFrom('a', 'b_1', '7', '', '__proto__', 'constructor', 'prototype')
     const numbers = ['0', '-0', '-12', '01', '1.50', '1e999', '9007199254740993', '9'.repeat(400)]
     const value = fc.constantFrom(...numbers, 'true', 'null', '""', '"a ,]}"', '"\\""', '"\\"', '"é"', '"\t"', '[]', '{"prototype":1}')
@@ -47,7 +47,7 @@ describe('bodyText', () => {
       const at = place % (whole.length + 1)
       return Buffer.concat([whole.subarray(0, at), bytes, whole.subarray(at + cut)])
     })
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.oneof(
           body.map((text) => Buffer.from(text)),
@@ -70,8 +70,8 @@ describe('bodyText', () => {
 })
 
 describe('the depth check', () => {
-  test('counts the nesting levels of the value, and ignores brackets inside strings', () => {
-    fc.assert(
+  test('counts the nesting levels of the value, and ignores brackets inside strings', async () => {
+    await fc.assert(
       fc.property(fc.json({ depthSize: 'medium' }), fc.integer({ min: 0, max: 6 }), (text, max) => {
         const bytes = Buffer.from(text)
         expect(isTooDeep(bytes, 0, bytes.length, max)).toBe(jsonDepth(JSON.parse(text), 1_000) > max)

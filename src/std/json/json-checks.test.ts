@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { jsonDepth, jsonText } from './json-checks.ts'
 
@@ -19,8 +19,8 @@ describe('the depth of a JSON value', () => {
     expect(jsonDepth({ a: [{}] }, 10)).toBe(3)
   })
 
-  it('matches the recursive reference implementation for any JSON value', () => {
-    fc.assert(fc.property(fc.jsonValue({ maxDepth: 8 }), (value) => void expect(jsonDepth(value, 100)).toBe(depthOf(value))))
+  it('matches the recursive reference implementation for any JSON value', async () => {
+    await fc.assert(fc.property(fc.jsonValue({ maxDepth: 8 }), (value) => void expect(jsonDepth(value, 100)).toBe(depthOf(value))))
   })
 
   it('is counted only up to one level beyond the limit', () => {
@@ -43,8 +43,8 @@ describe('the depth of a JSON value', () => {
 })
 
 describe('serializing untrusted input with jsonText', () => {
-  it('returns the same text as JSON.stringify', () => {
-    fc.assert(fc.property(fc.jsonValue(), (value) => void expect(jsonText(value)).toBe(JSON.stringify(value))))
+  it('returns the same text as JSON.stringify', async () => {
+    await fc.assert(fc.property(fc.jsonValue(), (value) => void expect(jsonText(value)).toBe(JSON.stringify(value))))
     expect(jsonText(['null', { null: null }])).toBe('["null",{"null":null}]')
   })
 

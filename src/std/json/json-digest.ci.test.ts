@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { digestOfJson } from './json-digest.ts'
@@ -20,13 +20,15 @@ function canonical(value: unknown): string {
 }
 
 describe('the digest of a JSON value', () => {
-  it('does not depend on the order of object properties', () => {
-    fc.assert(fc.property(fc.jsonValue({ maxDepth: 5 }), (value) => void expect(digestOfJson(shuffled(value))).toBe(digestOfJson(value))))
+  it('does not depend on the order of object properties', async () => {
+    await fc.assert(
+      fc.property(fc.jsonValue({ maxDepth: 5 }), (value) => void expect(digestOfJson(shuffled(value))).toBe(digestOfJson(value))),
+    )
   })
 
-  it('differs for different values', () => {
+  it('differs for different values', async () => {
     const small = fc.jsonValue({ maxDepth: 3, stringUnit: fc.constantFrom('a', 'b', '1') })
-    fc.assert(
+    await fc.assert(
       fc.property(small, small, (one, other) => {
         const [a, b] = [JSON.parse(JSON.stringify(one)), JSON.parse(JSON.stringify(other))] as unknown[]
         expect(digestOfJson(a) === digestOfJson(b)).toBe(canonical(a) === canonical(b))

@@ -38,7 +38,7 @@ export function findJsonSyntaxError(text: string): JsonSyntaxError | null {
   let expected: Expected = 'value'
   /** The index in the text at which the previous JSON token began. */
   let last = -1
-  for (let at = skipWhitespace(text, 0); ; ) {
+  for (let at = skipWhitespace(text, 0); ;) {
     const character = text[at]
     const closer = closers.at(-1)
     if (character === undefined) return expected === 'end' && closer === undefined ? null : unfinishedError(text, last, closer)
@@ -144,7 +144,7 @@ const escapeSequence = /\\(?:["\\/bfnrt]|u[\da-fA-F]{4})/y
 const truncatedEscape = /\\(?:u[\da-fA-F]{0,3})?$/y
 
 function endOfString(text: string, start: number): number | JsonSyntaxError {
-  for (let at = start + 1; at < text.length; ) {
+  for (let at = start + 1; at < text.length;) {
     const code = text.charCodeAt(at)
     if (code === 0x22) return at + 1
     if (code === 0x0a || code === 0x0d)

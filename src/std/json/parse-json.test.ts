@@ -1,5 +1,5 @@
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { utf8Of } from './encoding.ts'
@@ -82,8 +82,8 @@ describe('the error for invalid JSON', () => {
   })
 })
 
-test('UTF-8 or UTF-16 JSON with a byte order mark parses to the same value as JSON without the mark', () => {
-  fc.assert(
+test('UTF-8 or UTF-16 JSON with a byte order mark parses to the same value as JSON without the mark', async () => {
+  await fc.assert(
     fc.property(fc.json({ stringUnit: 'grapheme' }), (text) => {
       const wide = Buffer.from(`\ufeff${text}`, 'utf16le')
       for (const saved of [`\ufeff${text}`, wide, Buffer.from(wide).swap16()]) expect(read(saved)).toEqual(JSON.parse(text))
@@ -101,8 +101,8 @@ describe('findJsonSyntaxError', () => {
     return text.slice(0, at) + (added ?? '') + text.slice(at + dropped)
   })
 
-  test('finds an error in exactly the texts that JSON.parse rejects', () => {
-    fc.assert(
+  test('finds an error in exactly the texts that JSON.parse rejects', async () => {
+    await fc.assert(
       fc.property(fc.oneof(tokens, edited), (text) => {
         const fault = findJsonSyntaxError(text)
         return fault === null ? isJson(text) : !isJson(text) && fault.at >= 0 && fault.at <= text.length
@@ -111,8 +111,8 @@ describe('findJsonSyntaxError', () => {
     )
   })
 
-  test('reports truncated JSON as unfinished', () => {
-    fc.assert(
+  test('reports truncated JSON as unfinished', async () => {
+    await fc.assert(
       fc.property(json, fc.nat(), (text, place) => {
         expect(findJsonSyntaxError(`[${text}]`.slice(0, place % (text.length + 2)))?.kind).toBe('unfinished')
       }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { checkInteger } from './bounds.ts'
 import { HeadraceError } from '../errors/errors.ts'
@@ -13,8 +13,8 @@ function codeOf(action: () => void): string | null {
 }
 
 describe('checkInteger', () => {
-  it('accepts an integer only if it is between the minimum and the maximum', () => {
-    fc.assert(
+  it('accepts an integer only if it is between the minimum and the maximum', async () => {
+    await fc.assert(
       fc.property(fc.integer(), fc.integer(), fc.nat(1_000_000), (value, min, width) => {
         const inside = value >= min && value <= min + width
         expect(codeOf(() => checkInteger('thingsMax', value, min, min + width))).toBe(inside ? null : 'option-invalid')

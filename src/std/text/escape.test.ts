@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { escapeForDisplay, escapeLines } from './escape.ts'
 
@@ -24,8 +24,8 @@ const anyText = fc.array(unit, { maxLength: 30 }).map((units) => String.fromChar
 const seeded = { seed: 24, numRuns: 500 }
 
 describe('escaping untrusted text', () => {
-  it('escapes all line breaks and control characters, and is idempotent', () => {
-    fc.assert(
+  it('escapes all line breaks and control characters, and is idempotent', async () => {
+    await fc.assert(
       fc.property(anyText, (text) => {
         expect(unseenIn(escapeForDisplay(text))).toEqual([])
         expect(escapeForDisplay(escapeForDisplay(text))).toBe(escapeForDisplay(text))
@@ -45,8 +45,8 @@ describe('escaping untrusted text', () => {
     expect(escapeForDisplay(ordinary)).toBe(ordinary)
   })
 
-  it('preserves the parsed value of a JSON text', () => {
-    fc.assert(
+  it('preserves the parsed value of a JSON text', async () => {
+    await fc.assert(
       fc.property(anyText, anyText, (name, text) => {
         expect(JSON.parse(escapeForDisplay(JSON.stringify({ [name]: [text] })))).toEqual({ [name]: [text] })
       }),

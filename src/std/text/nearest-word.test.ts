@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { nearestWord } from './nearest-word.ts'
 
@@ -22,12 +22,12 @@ describe('nearestWord', () => {
     expect(nearestWord('x', [])).toBeNull()
   })
 
-  it('returns a known word unchanged', () => {
-    fc.assert(fc.property(fc.constantFrom(...known), (word) => void expect(nearestWord(word, known)).toBe(word)))
+  it('returns a known word unchanged', async () => {
+    await fc.assert(fc.property(fc.constantFrom(...known), (word) => void expect(nearestWord(word, known)).toBe(word)))
   })
 
-  it('finds the intended word after any one character is deleted or replaced', () => {
-    fc.assert(
+  it('finds the intended word after any one character is deleted or replaced', async () => {
+    await fc.assert(
       fc.property(fc.constantFrom(...known), fc.nat(), fc.constantFrom('', 'q', 'qq'), (word, at, put) => {
         const place = at % word.length
         expect(nearestWord(word.slice(0, place) + put + word.slice(place + 1), known)).toBe(word)

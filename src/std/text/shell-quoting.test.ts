@@ -1,10 +1,10 @@
 import { execFileSync } from 'node:child_process'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { shellOperand, shellWord } from './shell-quoting.ts'
 
-test('shellWord quotes any text so that a shell reads it unchanged as a single word', () => {
-  const texts = fc.sample(fc.string({ unit: fc.constantFrom(...'a1 \'"\\$`;&|<>(){}[]*?~#!=%,-é'), maxLength: 6 }), {
+test('shellWord quotes any text so that a shell reads it unchanged as a single word', async () => {
+  const texts = await fc.sample(fc.string({ unit: fc.constantFrom(...'a1 \'"\\$`;&|<>(){}[]*?~#!=%,-é'), maxLength: 6 }), {
     seed: 24,
     numRuns: 500,
   })

@@ -3,8 +3,5 @@
  * unpaired surrogate cannot be encoded in UTF-8.
  */
 export function isStorable(text: string): boolean {
-  return !text.includes('\0') && (text as WellFormed).isWellFormed()
+  return !text.includes('\0') && text.isWellFormed()
 }
-
-/** `isWellFormed` exists in Node.js 20, but is missing from TypeScript's ES2023 library. */
-type WellFormed = string & { isWellFormed(): boolean }

@@ -265,7 +265,7 @@ class LogOrchestrator implements Orchestrator {
     const { pollMs, logRetryBaseMs, logRetryMaxMs } = this.#limits
     const { signal } = this.#lifetime
     const pause = (ms: number, until: AbortSignal): Promise<void> => this.#clock.pause(ms, until)
-    for (let failures = 0; !signal.aborted; ) {
+    for (let failures = 0; !signal.aborted;) {
       // Run the polls concurrently and independently. A saga log that refuses writes may still be able to report which runs have ended.
       const polls = await Promise.allSettled([
         this.#isWorker && this.#claims.poll(),

@@ -51,8 +51,7 @@ export interface CallSpec {
 }
 
 export type CallResult =
-  | { readonly kind: 'done'; readonly result: unknown }
-  | { readonly kind: 'failed'; readonly error: RunError; readonly certain: boolean }
+  { readonly kind: 'done'; readonly result: unknown } | { readonly kind: 'failed'; readonly error: RunError; readonly certain: boolean }
 
 export interface RunDependencies {
   readonly log: SagaLog

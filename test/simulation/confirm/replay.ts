@@ -209,7 +209,7 @@ export class Replay {
   }
 
   async #waitUntilBlocked(session: ReplaySession): Promise<void> {
-    for (const since = performance.now(); !session.hasResult && performance.now() - since < resultMsMax; ) {
+    for (const since = performance.now(); !session.hasResult && performance.now() - since < resultMsMax;) {
       const { rows } = await this.#admin.query('select from pg_locks where pid = $1 and not granted', [session.pid])
       if (rows.length > 0) return
     }

@@ -102,7 +102,7 @@ async function announce({ world, wakeCallers }: SimulationContext, description: 
 async function watchCallers(context: SimulationContext, outage: Outage, random: Random, except: Node): Promise<void> {
   const { world, callers, rules } = context
   const since = world.now
-  for (const endsAt = since + durationMsMin + random.int(extraMsMax); world.now < endsAt; ) {
+  for (const endsAt = since + durationMsMin + random.int(extraMsMax); world.now < endsAt;) {
     await world.sleep(pollMs)
     for (const { description, target, sentAt } of callers.flatMap(({ attempts }) => [...attempts]))
       if (target !== except) rules.waitedDuringOutage(`${description} at ${target.name}`, world.now - Math.max(since, sentAt), outage)

@@ -37,7 +37,7 @@ export const partitionFaults: Readonly<Record<string, Fault>> = {
       const running = nodes.flatMap(({ partitions }) => partitions.running)
       return running.filter((each) => running.some((other) => other !== each && other.index === each.index)).map(({ process }) => process)
     }
-    for (const since = world.now; rivals().length === 0 && world.now - since < moveWaitMsMax; ) await world.sleep(20)
+    for (const since = world.now; rivals().length === 0 && world.now - since < moveWaitMsMax;) await world.sleep(20)
     await world.sleep(random.int(400))
     const [process] = random.shuffle(rivals())
     if (random.chance(0.5)) process?.kill('killed during a move')

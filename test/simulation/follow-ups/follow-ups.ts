@@ -124,7 +124,7 @@ export class FollowUps {
       ...servers.flatMap(({ name, prepared }) => (prepared.size > 0 ? [`${name} still has a prepared transaction`] : [])),
       ...(this.#runs.slice(runsBefore).some(({ task }) => task === null) ? [] : ['the schedule no longer fires']),
     ]
-    for (const since = world.now; unfinished().length > 0 && world.now - since < timeoutMs; ) await world.sleep(250)
+    for (const since = world.now; unfinished().length > 0 && world.now - since < timeoutMs;) await world.sleep(250)
     const runs = this.#committedRuns()
     const partitionOf = (key: string): number => partitionOfValue(key, nodes[0]?.partitionCount ?? 1)
     const recorded = { calls: this.#calls, clock: this.#clock, deadIds: this.#deadIds, lostIds: this.#lostIds }

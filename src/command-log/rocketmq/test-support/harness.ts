@@ -70,7 +70,7 @@ export const readMessages = async (reader: LogReader): Promise<LogEntry[]> =>
 /** Reads until `count` distinct message ids have arrived. Acknowledges the messages unless `keeps` is true. */
 export async function take(reader: LogReader, count: number, { keeps = false } = {}): Promise<LogEntry[]> {
   const taken: LogEntry[] = []
-  for (const until = performance.now() + maxElapsedMs; new Set(taken.map(idOf)).size < count; ) {
+  for (const until = performance.now() + maxElapsedMs; new Set(taken.map(idOf)).size < count;) {
     if (performance.now() > until) throw new Error(`${taken.length} of ${count} messages arrived; problem: ${reader.trouble?.message}`)
     const entries = await readMessages(reader)
     taken.push(...entries)

@@ -41,12 +41,12 @@ export async function startRequestProxy(port: number): Promise<RequestProxy> {
       sockets.push(socket.setNoDelay(true).on('error', () => {}))
       socket.on('close', () => isCaught || [sender.destroy(), etcd.destroy()])
     }
-    etcd.on('data', (chunk) => {
+    etcd.on('data', (chunk: Buffer) => {
       if (isCaught) return
       if (delayMs === 0) sender.write(chunk)
       else setTimeout(() => sender.write(chunk), delayMs).unref()
     })
-    sender.on('data', (chunk) => {
+    sender.on('data', (chunk: Buffer) => {
       if (isCaught) return
       if (wanted === null || !chunk.includes(wanted.text)) return etcd.write(chunk)
       isCaught = true
@@ -79,7 +79,7 @@ function sendAndAwaitResponse(etcd: Socket, request: Buffer): Promise<void> {
   return new Promise((resolve) => {
     let bytes = Buffer.alloc(0)
     etcd.write(request)
-    etcd.on('data', (chunk) => {
+    etcd.on('data', (chunk: Buffer) => {
       bytes = Buffer.concat([bytes, chunk])
       for (let at = 0; at + 9 <= bytes.length; at += 9 + bytes.readUIntBE(at, 3))
         if (bytes[at + 3] === 1 && bytes.readUInt8(at + 4) % 2 === 1) resolve()

@@ -5,7 +5,7 @@
  *   argv  { user, file }             the component, and the file's path
  *   out   { end: 'written' | code }  one line after each write
  *
- * This file is plain JavaScript and imports the built package, because Node 20 cannot run TypeScript.
+ * This file imports the built package, which starts faster than the source.
  */
 import { writeSync } from 'node:fs'
 import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from 'headrace/sqlite'

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { inputSchema } from '../../../app/openapi/document.ts'
@@ -24,7 +24,7 @@ test('gives each member a field of its kind, and starts with an input that the s
   expect(order.parse(inputOf(fields, samples).input)).not.toHaveProperty('coupon')
 })
 
-test('shows any valid input in the fields, and reads the same input back', () => {
+test('shows any valid input in the fields, and reads the same input back', async () => {
   const inputs = fc.record(
     {
       sku: fc.string(),
@@ -37,7 +37,7 @@ test('shows any valid input in the fields, and reads the same input back', () =>
     },
     { requiredKeys: ['sku', 'quantity', 'gift', 'speed', 'address', 'tags'] },
   )
-  fc.assert(
+  await fc.assert(
     fc.property(inputs, (input) => void expect(inputOf(fields, textsOf(fields, input)).input).toEqual(JSON.parse(JSON.stringify(input)))),
   )
 })

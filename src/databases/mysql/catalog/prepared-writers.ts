@@ -17,7 +17,7 @@ export const awaitsPrepared = (call: MethodCall): boolean =>
 export async function pollPrepared(list: () => Promise<Row[]>, timeoutMs: number, database: string): Promise<Row[]> {
   const deadline = performance.now() + timeoutMs
   const listNames = async (): Promise<string[]> => (await list()).map((row) => Object.values(row).join(' '))
-  for (let awaited = await listNames(); awaited.length > 0; ) {
+  for (let awaited = await listNames(); awaited.length > 0;) {
     if (performance.now() > deadline)
       throw new HeadraceError('row-locked', `A prepared transaction on the server of MySQL '${database}' has not ended.`, {
         details: { database },

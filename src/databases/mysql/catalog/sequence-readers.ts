@@ -110,7 +110,7 @@ export class SequenceReaders {
     }
     let found: Row[] = []
     let isComplete = true
-    for (let parts = [...allRoutines, ...contentsOf('database()'), ...take(this.#named)]; parts.length > 0; ) {
+    for (let parts = [...allRoutines, ...contentsOf('database()'), ...take(this.#named)]; parts.length > 0;) {
       const rows = await query(parts.join(' union all '))
       // MariaDB leaves out a table that is being altered, with this warning.
       if ((await query('show warnings')).some((warning) => warning['Code'] === errno.tableSkipped)) isComplete = false

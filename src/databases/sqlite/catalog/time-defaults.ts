@@ -28,10 +28,10 @@ export const clockSql = "cast(round(unixepoch('subsec') * 1000) as integer) * 10
 
 /** A whole number that SQLite must receive as a real, because a column without a numeric type stores an integer differently. */
 export class WholeReal {
-  readonly text: string
+  readonly value: number
 
   constructor(value: number) {
-    this.text = value.toExponential(18)
+    this.value = value
   }
 }
 

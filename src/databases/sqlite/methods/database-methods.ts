@@ -164,7 +164,7 @@ export class DatabaseMethods {
 
   #runSql(call: SqlCall): SqliteOrmResult {
     const { parts, values } = expandLists(call, listExpansion)
-    const text = values.some(isBoundAsText) ? withNumbersAsText(parts, values) : parts.join('?')
+    const text = parts.join('?')
     const refused = refusedStatement.exec(text)?.[1]
     if (refused !== undefined) throw statementRefusedError(refused, this.#name)
     refuseSystemTables(text, this.#name)
@@ -201,7 +201,7 @@ export class DatabaseMethods {
     const keys = this.#keysIn(table, column, keyValues)
     const { values } = keys
     const head = `select ${this.#selectList(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
-    if (values.length === 1 && !isBoundAsText(values[0]))
+    if (values.length === 1)
       return this.#withStatement(`${head} = ?${limitOf(options)}`, (statement) =>
         rowsOf(this.#database, statement, [toParameter(values[0], column)]),
       )
@@ -230,7 +230,7 @@ export class DatabaseMethods {
         const key = keys.values.slice(start, start + by.length)
         const found = rowsOf(
           this.#database,
-          key.some(isBoundAsText) ? this.#prepared(withNumbersAsText(splitAtPlaceholders(text), key)) : statement,
+          statement,
           keys.columns.map((column, position) => toParameter(key[position], column)),
         )
         const keyAt = found.columns.length - 1
@@ -250,10 +250,10 @@ export class DatabaseMethods {
     let notNull: readonly Row[] | undefined
     const lists = selections.map((selection, index) => {
       this.#checkDates(table, selection, options.isCount === true)
-      const parameters: BindValue[] = position === '' ? [] : [index + 1]
+      const parameters: BindValue[] = position === '' ? [] : [BigInt(index + 1)]
       const bind = (column: string, value: SqlValue | undefined): string => {
         parameters.push(toParameter(value, column))
-        return isBoundAsText(value) ? '(0.0 + ?)' : '?'
+        return '?'
       }
       const dialect: SelectionDialect = {
         sortsNullsLast: false,
@@ -362,9 +362,7 @@ export class DatabaseMethods {
         count += this.#insertRow(upsert, update, rows, start, countChanges) ?? 0
       return count
     }
-    return rows.isUniform && rows.values.some(isBoundAsText)
-      ? upsertEach(0, rows.values.length)
-      : this.#insertInChunks(head, rows, tail, upsertEach)
+    return this.#insertInChunks(head, rows, tail, upsertEach)
   }
 
   /**
@@ -394,16 +392,13 @@ export class DatabaseMethods {
 
   /** Runs a statement for the row whose values begin at `start`. */
   #runRow<T>(
-    { parts, text, positions }: RowStatement,
+    { text, positions }: RowStatement,
     { columns, values }: PackedRows,
     start: number,
     run: (statement: StatementSyncInstance, parameters: BindValue[]) => T,
   ): T {
-    const rowValues = positions.map((position) => values[start + position])
-    const parameters = positions.map((position, index) => toParameter(rowValues[index], columns[position] as string))
-    return this.#withStatement(rowValues.some(isBoundAsText) ? withNumbersAsText(parts, rowValues) : text, (statement) =>
-      run(statement, parameters),
-    )
+    const parameters = positions.map((position) => toParameter(values[start + position], columns[position] as string))
+    return this.#withStatement(text, (statement) => run(statement, parameters))
   }
 
   /**
@@ -458,7 +453,6 @@ export class DatabaseMethods {
     const one = `(${columns.map(() => '?').join(', ')})`
     const textOf = (count: number): string => `${head}${Array(count).fill(one).join(', ')}${tail}`
     if (!rows.isUniform) throw this.#mismatchedColumnsError(textOf(1))
-    if (values.some(isBoundAsText)) return this.#runForEachRow(textOf(1), columns, rows)
     let changed = 0
     let next = 0
     for (const count of insertSizes) {
@@ -485,22 +479,13 @@ export class DatabaseMethods {
   #runForEachRow(text: string, columns: readonly string[], { columns: inputColumns, values, isUniform }: PackedRows): number {
     if (!isUniform) throw this.#mismatchedColumnsError(text)
     const positions = columns.map((column) => inputColumns.indexOf(column))
-    const hasNumberAsText = values.some(isBoundAsText)
     return this.#withStatement(text, (statement) => {
       let changed = 0
       const parameters: BindValue[] = []
       for (let start = 0; start < values.length; start += inputColumns.length) {
         for (let index = 0; index < positions.length; index++)
           parameters[index] = toParameter(values[start + (positions[index] as number)], columns[index] as string)
-        const forRow = hasNumberAsText
-          ? this.#prepared(
-              withNumbersAsText(
-                splitAtPlaceholders(text),
-                positions.map((position) => values[start + position]),
-              ),
-            )
-          : statement
-        changed += Number(forRow.run(...parameters).changes)
+        changed += Number(statement.run(...parameters).changes)
       }
       return changed
     })
@@ -585,37 +570,21 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
         )
       return value
     case 'number':
-      if (value === (value | 0)) return value
-      // The driver binds numbers beyond 32 bits as doubles. A text column would then store '4915112345678.0', and a sum beyond
-      // 2^53 would be rounded.
+      // The driver binds every number as a double. A text column would then store '7.0', and a sum beyond 2^53 would be rounded.
       if (Number.isSafeInteger(value)) return BigInt(value)
       if (Number.isNaN(value)) throw valueRefusedError(value, column)
-      return isBoundAsText(value) ? value.toExponential(18) : value
+      return value
     case 'bigint':
       return value
     case 'boolean':
-      return value ? 1 : 0
+      return value ? 1n : 0n
     default:
       if (value === null || value instanceof Uint8Array) return value
       if (isDate(value) && !Number.isNaN(value.getTime())) return value.toISOString()
-      if (value instanceof WholeReal) return value.text
+      if (value instanceof WholeReal) return value.value
       throw valueRefusedError(value, column)
   }
 }
-
-/**
- * Detects a number that is very slightly greater than 0 or -1, for which the driver would bind 0, and a
- * `WholeReal`. Such a number is bound as text, and the SQL statement converts it back to a number.
- */
-const isBoundAsText = (value: SqlValue | undefined): boolean =>
-  typeof value === 'number' ? !Number.isInteger(value) && value - Math.floor(value) < Number.EPSILON : value instanceof WholeReal
-
-/** Splits a statement at its placeholders. A question mark inside a quoted name is not a placeholder. */
-const splitAtPlaceholders = (text: string): string[] =>
-  text.replace(/"[^"]*"|'[^']*'|\?/g, (found) => (found === '?' ? '\0' : found)).split('\0')
-
-const withNumbersAsText = (parts: readonly string[], values: PackedRows['values']): string =>
-  parts.reduce((text, part, index) => `${text}${isBoundAsText(values[index - 1]) ? '(0.0 + ?)' : '?'}${part}`)
 
 /**
  * Returns the values as a JSON array, or null if JSON cannot represent them exactly. That is the case for bytes, and
@@ -624,7 +593,7 @@ const withNumbersAsText = (parts: readonly string[], values: PackedRows['values'
 function asJson(values: PackedRows['values'], column: string): string | null {
   const plain: BindValue[] = []
   for (const each of values) {
-    if (isBoundAsText(each)) return null
+    if (each instanceof WholeReal) return null
     const value = Number.isSafeInteger(each) ? (each as number) : toParameter(each, column)
     if (typeof value === 'string' || Number.isSafeInteger(value)) plain.push(value)
     else if (typeof value === 'bigint' && isSafe(value)) plain.push(Number(value))

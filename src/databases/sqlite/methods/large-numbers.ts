@@ -1,7 +1,7 @@
 /**
- * Backward compatibility for integers beyond 32 bits. The SQLite driver binds such numbers as doubles, so `database-methods.ts`
- * converts them to integers. Earlier releases did not convert them, and programs and data from those releases must keep
- * working:
+ * Backward compatibility for integers beyond 32 bits. The SQLite driver binds numbers as doubles, so `database-methods.ts`
+ * converts whole numbers to integers. Earlier releases left such large numbers as doubles, and programs and data from those
+ * releases must keep working:
  *
  * - An arithmetic operand in the app's own SQL is still bound as a double, so that `used / ${5e9}` keeps its fraction.
  * - Earlier releases stored such a number in a text column as '4915112345678.0', called the legacy spelling here. The

@@ -44,7 +44,7 @@ export class Commands {
        from headrace_command where position > ? order by position limit ${pageRows}`,
     )
     page.setReturnArrays(true)
-    for (let after = Number.MIN_SAFE_INTEGER, isFull = true; isFull; ) {
+    for (let after = Number.MIN_SAFE_INTEGER, isFull = true; isFull;) {
       const rows = page.all(after) as unknown as [number, string, number, string | null, number][]
       for (const [position, key, parked, entry, crc] of rows) {
         this.#track(entry === null ? (this.at(position) as Entry) : this.#entryOf({ position, key, parked, entry, crc }), parked)

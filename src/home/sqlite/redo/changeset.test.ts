@@ -1,5 +1,5 @@
 import { DatabaseSync } from '@photostructure/sqlite'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { readChangeset, withInserts } from './changeset.ts'
 
@@ -31,10 +31,10 @@ test.for([0, 127, 128, 16_383, 16_384])('reads back an appended blob of %i bytes
   expect(appended).toEqual({ table: 'more', isKey: [true, false], changes: [{ before: null, after: [{ text: Buffer.from('ä') }, blob] }] })
 })
 
-test('either reads a damaged changeset to its end, or throws data-corrupt', () => {
+test('either reads a damaged changeset to its end, or throws data-corrupt', async () => {
   const whole = recorded()
   const place = fc.nat(whole.length - 1)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(place, fc.nat(255)), { maxLength: 4 }), place, (flips, cut) => {
       const damaged = Buffer.from(whole)
       for (const [at, byte] of flips) damaged[at] = byte

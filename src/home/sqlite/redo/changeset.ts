@@ -100,7 +100,7 @@ class Reader {
   }
 
   varint(): number {
-    for (let number = 0; ; ) {
+    for (let number = 0; ;) {
       const byte = this.byte()
       number = number * 0x80 + (byte & 0x7f)
       if (byte < 0x80) return number

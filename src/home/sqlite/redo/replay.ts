@@ -86,16 +86,15 @@ function unlessViolated(action: () => boolean): boolean {
 }
 
 /**
- * The driver truncates a string at a NUL character, and binds some reals as integers. So each value is bound as two
- * parameters: its content, and a "form" that says how to decode the content. For a real, the content is the mantissa
- * and the form is the exponent.
+ * The driver truncates a string at a NUL character. So each value is bound as two
+ * parameters: its content, and a "form" that says how to decode the content.
  */
 const form = { plain: 2_001, missing: 2_002, json: 2_003, bytes: 2_004 }
 
 function valueSql(index: number, ifMissing: string): string {
   const [content, formOf] = [`?${2 * index + 1}`, `?${2 * index + 2}`]
   return `case ${formOf} when ${form.plain} then ${content} when ${form.missing} then ${ifMissing} when ${form.json} then ${content} ->> '$'
-    when ${form.bytes} then cast(${content} as text) else ${content} * pow(2.0, ${formOf}) end`
+    when ${form.bytes} then cast(${content} as text) end`
 }
 
 function parametersOf(row: Values): Parameter[] {
@@ -106,16 +105,8 @@ function parametersOf(row: Values): Parameter[] {
 
 function contentAndForm(value: Value | undefined): [Parameter, number] {
   if (value === undefined) return [null, form.missing]
-  if (typeof value === 'number') return mantissaAndExponent(value)
-  if (value === null || typeof value === 'bigint' || !('text' in value)) return [value, form.plain]
+  if (value === null || typeof value !== 'object' || !('text' in value)) return [value, form.plain]
   const { text } = value
   if (!isUtf8(text)) return [text, form.bytes]
   return text.includes(0) ? [JSON.stringify(text.toString()), form.json] : [text.toString(), form.plain]
-}
-
-function mantissaAndExponent(real: number): [bigint, number] {
-  const [bits = 0n] = new BigUint64Array(Float64Array.of(real).buffer)
-  const exponent = Number((bits >> 52n) & 0x7ffn)
-  const mantissa = BigInt.asUintN(52, bits) + (exponent === 0 ? 0n : 2n ** 52n)
-  return [real < 0 ? -mantissa : mantissa, Math.max(exponent, 1) - 1_075]
 }

@@ -1,8 +1,7 @@
 /** Tests that redo reproduces a SQLite file other than home: its rows, their rowids, `sqlite_sequence` and its virtual tables. */
 import { join } from 'node:path'
-import { setImmediate } from 'node:timers/promises'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { repeatCount } from '../../../../test/support/tiers.ts'
 import { runSqliteSteps } from '../../../connections/sqlite/migration-steps.ts'
@@ -111,8 +110,6 @@ async function compare(folder: string, schema: string, batches: readonly (readon
   } finally {
     plain.close()
     for (const side of [live, redone, redoneAtOnce]) side.file.close()
-    // A closed file keeps its descriptors until the finalizers of its statements run, which needs a turn of the event loop.
-    await setImmediate()
   }
 }
 

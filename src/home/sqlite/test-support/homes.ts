@@ -59,7 +59,9 @@ export function copyAsIfKilled(dataDir: string): string {
 /** Returns the contents of every file in the data directory, except the `-shm` and `.lock` files, which each start recreates. */
 export function bytesIn(dataDir: string): Map<string, string> {
   const names = readdirSync(dataDir).filter((name) => !name.endsWith('-shm') && !name.endsWith('.lock'))
-  return new Map(names.sort().map((name) => [name, readFileSync(join(dataDir, name), 'latin1')]))
+  const files = names.sort().map((name) => [name, readFileSync(join(dataDir, name), 'latin1')] as const)
+  // Even a read-only connection leaves an empty WAL behind.
+  return new Map(files.filter(([name, bytes]) => bytes !== '' || !name.endsWith('-wal')))
 }
 
 /** Runs SQL directly on a SQLite file, bypassing Headrace. */

@@ -163,7 +163,7 @@ async function holdFirst(
     more.resolve()
   }
   await brokerCall(options, `inspecting queue '${queue}'`, channel.consume(queue, deliver))
-  for (let seen = -1; seen < messages.length && messages.length < count; ) {
+  for (let seen = -1; seen < messages.length && messages.length < count;) {
     seen = messages.length
     more = deferred()
     await withTimeout(more.promise, quietMs)

@@ -166,7 +166,7 @@ export class OrderedLease extends RabbitLease {
     await lifetime.untilClosed(this.consume(firstTag, this.#queue, this.partition, options.prefetch))
     // The timeout applies only while no message arrives. Give up after two consecutive waits without a message, because the first
     // wait may have expired while this process was paused.
-    for (let idleWaits = 0; this.#awaitingRedelivery.length > 0 && !lifetime.isClosed; ) {
+    for (let idleWaits = 0; this.#awaitingRedelivery.length > 0 && !lifetime.isClosed;) {
       const before = this.#awaitingRedelivery.length
       await this.#allRedelivered.wait({ ms: options.timeoutMs / 2, signal: lifetime.signal })
       idleWaits = this.#awaitingRedelivery.length < before ? 0 : idleWaits + 1
