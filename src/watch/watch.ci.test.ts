@@ -248,12 +248,6 @@ describe('access', () => {
     await poll(() => admitted.map(({ points }) => points)).toEqual(admitted.map(() => [0]))
   })
 
-  test("a check waits no longer than the query's timeout", async () => {
-    const watch = edgeOf(await started({ queriesMax: 1, queryTimeoutMs: 100, caller: z.string().refine(() => new Promise(() => {})) }))
-    const last = Array.from({ length: 20 }, () => watch('a')).pop()
-    await poll(() => last?.error).toBe('overloaded')
-  })
-
   test('a watcher gets no result while its check is overdue, and catches up afterwards', async () => {
     const [scores, gates] = [await started({ watchIdentityMs: 100 }), new Gates()]
     let isHeld = false

@@ -15,7 +15,6 @@ import { tagKeyPrefix } from '../../home/cluster-contract.ts'
 import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
@@ -90,22 +89,13 @@ export class Queries implements QuerySource {
 
   async keyOf(message: QueryMessage): Promise<string> {
     const query = this.#requireQuery(message)
-    if (!this.#checks.tryAcquire()) await this.#waitForCheck(query)
+    if (this.#checks.waiting >= waitingChecksMax) throw this.#overloadedError()
+    if (!this.#checks.tryAcquire()) await this.#checks.acquire()
     let isAsync = false
     const key = this.#keyOf(query, message, () => (isAsync = true))
     if (isAsync) return key.finally(() => this.#checks.release())
     this.#checks.release()
     return key
-  }
-
-  /** The wait ends with the query's timeout, because the watcher may have left. */
-  async #waitForCheck(query: AnyQuery): Promise<void> {
-    if (this.#checks.waiting >= waitingChecksMax) throw this.#overloadedError()
-    const timeout = new AbortController()
-    const cancel = ioTimeout(this.#timeoutOf(query), () => timeout.abort())
-    const isAcquired = await this.#checks.acquire(timeout.signal)
-    cancel()
-    if (!isAcquired) throw this.#overloadedError()
   }
 
   async #keyOf(query: AnyQuery, message: QueryMessage, onWait?: () => void): Promise<string> {
