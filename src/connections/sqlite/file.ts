@@ -15,6 +15,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { warnOfExposedFiles } from '../../std/os/permission-warnings.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { sqliteError } from './errors.ts'
+import { allowLargeRowids } from './large-rowids.ts'
 import { loadSqlite } from './library.ts'
 
 export type Synchronous = 'full' | 'normal'
@@ -64,7 +65,7 @@ const readOnlyRollback = 776
 export function openToWrite(path: string): DatabaseSyncInstance {
   const { DatabaseSync } = loadSqlite()
   makeDatabaseFile(path)
-  return new DatabaseSync(path)
+  return allowLargeRowids(new DatabaseSync(path))
 }
 
 /** Opens a read-only connection without applying any settings. Closing this connection does not modify the file. */

@@ -93,3 +93,11 @@ describe('sqliteFenced', () => {
     expect(read('b')).toBe(0)
   })
 })
+
+it('works on a connection whose last rowid is beyond 2^53', () => {
+  const own = new DatabaseSync(':memory:')
+  own.exec(`${sqliteFenceSql}; create table post (id integer primary key)`)
+  sqliteFenced(own, withTokens(['post', 1]), () => own.exec('insert into post values (1 << 60)'))
+  expect(sqliteFenced(own, withTokens(['post', 2]), () => 'written')).toBe('written')
+  own.close()
+})

@@ -29,7 +29,7 @@ export interface SqliteFenceDatabase {
 export const sqliteFenceSql = scriptsOf(fenceTables).sqlite
 
 const raiseTokenSql =
-  'insert into headrace_fence (resource, token) values (?, ?) on conflict (resource) do update set token = excluded.token where headrace_fence.token <= excluded.token'
+  'insert into headrace_fence (resource, token) values (?, ?) on conflict (resource) do update set token = excluded.token where headrace_fence.token <= excluded.token returning 1'
 const readTokenSql = 'select token from headrace_fence where resource = ?'
 
 /**
@@ -42,7 +42,8 @@ export function sqliteFence(database: SqliteFenceDatabase, lease: Fenceable): vo
   if (isOutsideTransaction(database)) throw new HeadraceError('sql-failed', 'The fence must run inside a transaction: begin one first.')
   try {
     for (const [key, token] of lease.tokens) {
-      if (Number(database.prepare(raiseTokenSql).run(key, token).changes) === 1) continue
+      // Some clients throw in `run` if the connection's last rowid is beyond 2^53.
+      if (database.prepare(raiseTokenSql).get(key, token)) continue
       const seen = database.prepare(readTokenSql).get(key) as { token: number } | undefined
       throw new FencedError(key, token, seen?.token)
     }
