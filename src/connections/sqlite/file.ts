@@ -7,7 +7,7 @@
  *
  * Code that writes to a file must open it through writer.ts.
  */
-import { existsSync } from 'node:fs'
+import { accessSync, constants, existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
@@ -97,6 +97,15 @@ function readErrorCode(path: string, readOnly: boolean): unknown {
   }
 }
 
+/** SQLite opens a file that it may not write as read-only, and would fail only at the first write. */
+function checkWritable(name: string, path: string): void {
+  try {
+    if (existsSync(path)) accessSync(path, constants.W_OK)
+  } catch (cause) {
+    throw new HeadraceError('data-unreadable', `SQLite '${name}': this user may not write to ${path}.`, { cause })
+  }
+}
+
 export function openDatabase(name: string, path: string, options: OpenOptions): DatabaseSyncInstance {
   const { busyTimeoutMs = 250, cacheKiB = 2_000, setUp, define } = options
   let database: DatabaseSyncInstance | null = null
@@ -106,6 +115,7 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
     database.exec(`pragma busy_timeout = ${waitMs}`)
     if (options.readOnly !== true) {
       warnOfExposedFiles([path])
+      checkWritable(name, path)
       const isDue = setUp?.isDue(database) === true
       enableWal(name, database, waitMs)
       database.exec(`pragma synchronous = ${options.synchronous}`)

@@ -2,13 +2,13 @@
  * Tests behaviours of SQLite that a transaction coordinator would not expect. Each test states what the participant
  * guarantees in that case.
  */
+import { spawnSync } from 'node:child_process'
 import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openToWrite } from '../../connections/sqlite/file.ts'
-import { captureWarnings } from '../../../test/support/warnings.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -409,18 +409,16 @@ describe('opening a SQLite file', () => {
 
   it('fails if the file is not writable', async () => {
     await (await open()).close()
-    const warnings = captureWarnings(/HEADRACE_OPEN_FILES/)
     chmodSync(path(), 0o444)
     chmodSync(folder, 0o777)
-    // File permissions do not apply to root, so switch to an unprivileged user.
-    const isRoot = process.getuid?.() === 0
-    if (isRoot) process.seteuid?.(65_534)
-    try {
-      expect(await codeOf(sqlite('shop', { file: path() }).connect())).toBe('data-unreadable')
-      expect(warnings).toEqual([expect.stringContaining(path())])
-    } finally {
-      if (isRoot) process.seteuid?.(0)
-    }
+    // File permissions do not apply to root, so a child process loads SQLite and then becomes an unprivileged user.
+    const program = `import { sqlite } from 'headrace/sqlite'
+      import '@photostructure/sqlite'
+      if (process.getuid() === 0) process.setuid(65_534)
+      await sqlite('shop', { file: process.argv[1] }).connect().then((shop) => shop.close(), ({ code }) => console.log(code))`
+    const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program, path()], { encoding: 'utf8' })
+    expect(stdout).toBe('data-unreadable\n')
+    expect(stderr).toContain('HEADRACE_OPEN_FILES')
   })
 
   it('fails if the file has the tables of a newer Headrace version', async () => {
