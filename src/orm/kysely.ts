@@ -75,7 +75,8 @@ export function kyselyFor<Tables>(handle: DatabaseHandle, options: KyselyOptions
   const { Adapter, Compiler, Introspector } = engines[engine]
   return binderOf(engine, (session) => {
     const dialect: Dialect = {
-      createAdapter: () => new Adapter(),
+      // On SQLite, Kysely would otherwise make each call wait for an open transaction, which may be waiting for that call.
+      createAdapter: () => Object.defineProperty(new Adapter(), 'supportsMultipleConnections', { value: true }),
       createQueryCompiler: () => new Compiler(),
       createIntrospector: (kysely) => new Introspector(kysely),
       createDriver: () => driverOf(session, driver),

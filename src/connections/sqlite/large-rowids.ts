@@ -22,7 +22,7 @@ export function allowLargeRowids(database: DatabaseSyncInstance): DatabaseSyncIn
         return { changes, lastInsertRowid: BigInt(rowid) }
       }
     }
-    return Object.defineProperty(statement, 'run', { value })
+    return Object.defineProperty(statement, 'run', { value, configurable: true, writable: true })
   }
-  return Object.defineProperty(database, 'prepare', { value })
+  return Object.defineProperty(database, 'prepare', { value, configurable: true, writable: true })
 }

@@ -1,6 +1,7 @@
 /** Tests that redo reproduces a SQLite file other than home: its rows, their rowids, `sqlite_sequence` and its virtual tables. */
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { openToWrite } from '../../../connections/sqlite/file.ts'
 import * as fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { repeatCount } from '../../../../test/support/tiers.ts'
@@ -78,7 +79,7 @@ function dump(database: DatabaseSyncInstance): Record<string, unknown[]> {
  * batch, and a third receives all the redo at once. All three files must equal the plain database.
  */
 async function compare(folder: string, schema: string, batches: readonly (readonly Command[])[]): Promise<void> {
-  const plain = new DatabaseSync(':memory:')
+  const plain = openToWrite(':memory:')
   const live = await openSide(folder, schema)
   const redone = await openSide(folder, schema)
   const redoneAtOnce = await openSide(folder, schema)
