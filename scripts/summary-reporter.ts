@@ -36,7 +36,7 @@ export class SummaryReporter implements Reporter {
       const { state } = test.result()
       if (state === 'passed') report.passed++
       else if (state === 'failed') failures++
-      else if (pattern?.test(lineage(test).join(' ')) ?? true) {
+      else if (pattern?.test(lineage(test).join(' > ')) ?? true) {
         report.skipped++
         // If the setup of a group fails, its tests are also skipped. These tests need no skip reason.
         if (module.state() !== 'failed') report.skipReasons.push(whySkipped(test))
@@ -45,7 +45,7 @@ export class SummaryReporter implements Reporter {
     if (module.state() === 'failed') failures ||= 1
     else
       for (const missing of missingCiCases(module)) {
-        process.stderr.write(`CI must run this test of ${name}, which does not exist:\n  ${missing}\n`)
+        process.stderr.write(`CI must run this test of ${name}, which does not exist or was skipped:\n  ${missing}\n`)
         failures++
       }
     const { duration, collectDuration } = module.diagnostic()
@@ -55,9 +55,11 @@ export class SummaryReporter implements Reporter {
 }
 
 function missingCiCases(module: TestModule): string[] {
-  const names = [...module.children.allTests()].map((test) => `${lineage(test).join(' > ')} > `)
+  const tests = [...module.children.allTests()]
   // A missing server changes the names of its tests.
-  if (names.some((name) => name.includes('skipped: '))) return []
+  if (tests.some((test) => test.fullName.includes('skipped: '))) return []
+  const mustRun = module.project.config.mode === 'ci'
+  const names = tests.filter((test) => !mustRun || test.result().state !== 'skipped').map((test) => `${lineage(test).join(' > ')} > `)
   const named = ciCases.flatMap(({ file, name }) => (file === module.relativeModuleId ? [name] : []))
   return named.filter((name) => !names.some((each) => each.startsWith(`${name} > `)))
 }

@@ -8,7 +8,7 @@ import { type Case, guaranteeCases } from './guarantees/cases.ts'
 const pinnedCases: readonly Case[] = [
   {
     file: 'test/crash/takeover.long.test.ts',
-    name: "an owner that lost its lock without knowing it > cannot commit 'a batch', and refuses all further commands",
+    name: 'an owner that lost its lock without knowing it > cannot commit a batch, and refuses all further commands',
   },
   { file: 'test/crash/servers-planted.long.test.ts', name: 'the invariant checks on database servers > report nothing on the real build' },
   { file: 'test/crash/queue.long.test.ts', name: 'the invariant checks > report nothing on the real build' },
@@ -38,6 +38,6 @@ export const ciCases: readonly Case[] = [...Object.values(guaranteeCases).flat()
 
 /** Returns the pattern with which Vitest selects the named tests of a long file. */
 export function ciPatternOf(file: string): RegExp {
-  const names = ciCases.flatMap((each) => (each.file === file ? [each.name.replaceAll(' > ', ' ')] : []))
-  return new RegExp(`^(?:${names.map((name) => name.replace(/[^\w ]/g, '\\$&')).join('|')})(?: |$)`)
+  const names = ciCases.flatMap((each) => (each.file === file ? [each.name] : []))
+  return new RegExp(`^(?:${names.map((name) => name.replace(/[^\w ]/g, '\\$&')).join('|')})(?: > |$)`)
 }

@@ -14,7 +14,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
   'The node is killed at any moment.': [
     {
       file: 'test/crash/points.long.test.ts',
-      name: "no command is lost, duplicated or partially applied when the process is killed at a crash point > 'commit.between-files', visit 2, 'direct'",
+      name: 'no command is lost, duplicated or partially applied when the process is killed at a crash point > commit.between-files, visit 2, direct',
     },
   ],
   'The power fails.': [
@@ -70,7 +70,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
   'A command can never succeed.': [
     {
       file: 'src/owner/failures/failures.ci.test.ts',
-      name: "a command whose save 'throws' > is found by bisecting the batch, and the other commands commit once",
+      name: 'a command whose save throws > is found by bisecting the batch, and the other commands commit once',
     },
   ],
   'A dead letter is redriven days later, and its client has resent the command in the meantime.': [
@@ -352,7 +352,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
   'A call of `perform` hangs, terminates its process, or exhausts the memory.': [
     {
       file: 'test/follow-ups/performer.long.test.ts',
-      name: "under headrace start > a faulty perform becomes a dead letter, and harms no command and no other call: 'loop'",
+      name: 'under headrace start > a faulty perform becomes a dead letter, and harms no command and no other call: loop',
     },
   ],
   'The owner dies or freezes while clients watch a [live query](live-queries.md).': [
