@@ -53,7 +53,7 @@ export class OpenFile extends RealDatabase {
         listener('after a commit', this)
         return result
       }
-      Object.defineProperty(statement, 'run', { value: commit })
+      Object.defineProperty(statement, 'run', { value: commit, configurable: true })
     } else if (text.startsWith('pragma wal_checkpoint') && !text.includes('noop')) {
       const get = statement.get.bind(statement)
       const checkpoint = (): ReturnType<typeof get> => {
