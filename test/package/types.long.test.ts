@@ -48,6 +48,7 @@ test("every type that users receive is exported, and a function's return type by
 
 const byHand = `
 import 'drizzle-orm'
+// @ts-ignore Kysely is only an ES module, which node16 does not let CommonJS import.
 import 'kysely'
 import { z } from 'zod'
 const db = headrace_sqlite.sqlite('db')
