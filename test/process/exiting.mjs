@@ -24,6 +24,8 @@ const add = command('note.add', {
 const app = defineApp({ name: 'exiting', commands: [add], dataDir })
 await app.start()
 if (isFirst) await Promise.all(['throw', 'before', 'exit', 'after'].map((input) => app.enqueue(add, input, { id: input })))
+// A standby counts nothing as waiting. This call returns when the node has become the owner.
+await app.deadLetters.list()
 while ((await app.status()).counts.waiting > 0) await sleep(10)
 const deadLetters = (await app.deadLetters.list()).map(({ input, code }) => [JSON.parse(input), code])
 const others = await Promise.all(['before', 'after'].map(async (id) => (await app.submit(add, id, { id })).status))
