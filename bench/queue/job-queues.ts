@@ -45,7 +45,7 @@ export async function pgBoss(url: string, batched: boolean): Promise<BenchQueue>
       const lanes = batched ? batchesAtOnce : callsAtOnce
       const lane = async (): Promise<void> => {
         for (;;) {
-          const jobs = await consumer.fetch<Order>(name, { batchSize, priority: false })
+          const jobs = await consumer.fetch<Order>(name, { batchSize })
           if (jobs.length === 0) return
           for (const { data } of jobs) if (data.quantity === 1) meter.handle()
           await consumer.complete(
