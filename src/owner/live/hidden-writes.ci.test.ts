@@ -7,7 +7,7 @@ import { postgres } from '../../entries/postgres.ts'
 import { accept, command, type Decision, defineApp, query, table } from '../../index.ts'
 
 /** The query reads the table `live`, and the command writes `origin`, or `live` if there is no such table. */
-async function start(engine: Engine, schema: string, { writes = undefined as string[] | undefined, isOwnHandle = false, where = {} } = {}) {
+async function start(engine: Engine, schema: string, { writes = undefined as string[] | undefined, ownHost = '', where = {} } = {}) {
   const { handle, runExternal } = await openDatabase(engine, schema)
   const steps: Step[] = []
   const origin = table<{ id: number }>(handle, schema.includes('origin') ? 'origin' : 'live')
@@ -18,7 +18,8 @@ async function start(engine: Engine, schema: string, { writes = undefined as str
     writes: writes?.map((name) => table(handle, name)),
     run: async ({ input, tables }) => ((await steps[input]?.(tables, null)) as Decision | undefined) ?? accept(),
   })
-  const database = isOwnHandle ? postgres('reports', { url: `${handle.options['url']}?application_name=reports` }) : handle
+  const url = `${handle.options['url']}?application_name=reports`.replace('127.0.0.1', ownHost)
+  const database = ownHost === '' ? handle : postgres('reports', { url })
   const tables = { live: table<{ id: number }>(database, 'live').key('id') }
   const all = query('all', { input: z.null(), tables, live: 'public', load: (_, { live }) => live.find(where, { limit: 9 }) })
   const app = await startForTest(defineApp({ name: 'hidden', dataDir: temporaryFolder(), commands: [write], queries: [all] }))
@@ -49,7 +50,8 @@ test.each([
     insert,
   ],
   ['an insert into a view', 'postgres', `${live}; create view origin as select id from live`, { writes: [] }, insert],
-  ['another handle of the database', 'postgres', live, { isOwnHandle: true }, insert],
+  ['another handle of the database', 'postgres', live, { ownHost: '127.0.0.1' }, insert],
+  ['a handle with another host name', 'postgres', live, { ownHost: 'localhost' }, insert],
   [
     'the cascade of ON CONFLICT REPLACE',
     'sqlite',

@@ -41,18 +41,10 @@ interface KnownDatabase {
   dueAt: number
 }
 
-/** The URLs of one database may have different accounts and parameters. */
+/** One database may be reached through several hosts and ports, such as those of a pooler. So only its name counts. */
 function locationOf(handle: DatabaseHandle): unknown {
   const location = serverDatabaseOf(handle)
-  if (typeof location !== 'string' || !URL.canParse(location)) return location
-  const { hostname, port, pathname, searchParams } = new URL(location)
-  return [
-    handle.engine,
-    hostname,
-    port || (handle.engine === 'mysql' ? 3306 : 5432),
-    pathname,
-    ...['host', 'port', 'socketPath'].map((name) => searchParams.get(name)),
-  ].join(' ')
+  return typeof location === 'string' && URL.canParse(location) ? `${handle.engine} ${new URL(location).pathname}` : location
 }
 
 const isIn = (handles: readonly DatabaseHandle[]) => (table: DeclaredTable) => handles.some(({ name }) => name === table.database.name)
