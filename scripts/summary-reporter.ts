@@ -36,7 +36,7 @@ export class SummaryReporter implements Reporter {
       const { state } = test.result()
       if (state === 'passed') report.passed++
       else if (state === 'failed') failures++
-      else if (pattern?.test(lineage(test).join(' > ')) ?? true) {
+      else if (pattern?.test(test.fullName) ?? true) {
         report.skipped++
         // If the setup of a group fails, its tests are also skipped. These tests need no skip reason.
         if (module.state() !== 'failed') report.skipReasons.push(whySkipped(test))
@@ -59,7 +59,7 @@ function missingCiCases(module: TestModule): string[] {
   // A missing server changes the names of its tests.
   if (tests.some((test) => test.fullName.includes('skipped: '))) return []
   const mustRun = module.project.config.mode === 'ci'
-  const names = tests.filter((test) => !mustRun || test.result().state !== 'skipped').map((test) => `${lineage(test).join(' > ')} > `)
+  const names = tests.filter((test) => !mustRun || test.result().state !== 'skipped').map((test) => `${test.fullName} > `)
   const named = ciCases.flatMap(({ file, name }) => (file === module.relativeModuleId ? [name] : []))
   return named.filter((name) => !names.some((each) => each.startsWith(`${name} > `)))
 }

@@ -14,7 +14,7 @@
  *
  * Output is written synchronously, so the parent reads exactly the lines that this process wrote before it died.
  *
- * This file imports the built package, which starts faster than the source. `dist` selects
+ * This file imports the built package. `dist` selects
  * the build to run, which may be a copy with a planted bug.
  */
 import { existsSync, writeSync } from 'node:fs'

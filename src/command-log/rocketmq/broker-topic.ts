@@ -167,7 +167,6 @@ export class BrokerTopic {
     if (status?.getCode() !== Code.MESSAGE_NOT_FOUND)
       checkStatus(status, `read the topic '${nameInRocketmq(this.#topic)}' as the group '${group}'`)
     const messages = responses.flatMap((each) => each.getMessage() ?? [])
-    const converted = messages.map((message) => toLogMessage(this.#topic, this.#queueName(message), message))
     // Compute the age of the messages from RocketMQ's timestamps only, so that the local clock does not matter.
     const now = msOf(responses.find((each) => each.hasDeliveryTimestamp())?.getDeliveryTimestamp()) ?? Date.now()
     const systemProperties = messages.flatMap((message) => message.getSystemProperties() ?? [])
@@ -175,7 +174,7 @@ export class BrokerTopic {
     this.#receivedAgeMs = Math.max(0, ...systemProperties.map((system) => now - (msOf(system.getStoreTimestamp()) ?? now)))
     this.#horizon.recordReceive(this.#queues, { startedAt, busy, ages, hadCapacity: messages.length < messagesMax })
     this.#options.positions.recordRead(this.#name, Date.now())
-    return messages.flatMap((message, index) => this.#deliver(message, converted[index] as LogMessage, now) ?? [])
+    return messages.flatMap((message) => this.#deliver(message, toLogMessage(this.#topic, this.#queueName(message), message), now) ?? [])
   }
 
   #queueName(message: definition.Message): string {

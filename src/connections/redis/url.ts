@@ -29,7 +29,9 @@ export function parseUrl(input: string): { readonly url: string; readonly addres
   const host = parsed.hostname.replace(/^\[|\]$/g, '')
   return {
     url,
-    options: tls ? { tls: tlsOptions('Redis', tls, { ...serverName(host), profile: tls.profile as 'RedisCloudFixed' }) } : {},
+    options: tls
+      ? { tls: tlsOptions('Redis', tls, { ...serverName(host), profile: tls.profile as 'RedisCloudFixed' | 'RedisCloudFlexible' }) }
+      : {},
     address: `${parsed.hostname === '' ? '127.0.0.1' : parsed.hostname}:${port}${parsed.pathname === '/' ? '' : parsed.pathname}`,
   }
 }

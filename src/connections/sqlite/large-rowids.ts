@@ -8,21 +8,21 @@ import { fieldOf } from '../../std/errors/thrown-values.ts'
 /** Makes `run` of the connection's statements return such a rowid as a bigint. */
 export function allowLargeRowids(database: DatabaseSyncInstance): DatabaseSyncInstance {
   const prepare = database.prepare.bind(database)
-  let lastResult: ReturnType<typeof prepare> | undefined
-  const value: typeof prepare = (...args) => {
+  let resultQuery: ReturnType<typeof prepare> | undefined
+  const safePrepare: typeof prepare = (...args) => {
     const statement = prepare(...args)
     const run = statement.run.bind(statement)
-    const value: typeof run = (...parameters) => {
+    const safeRun: typeof run = (...parameters) => {
       try {
         return run(...parameters)
       } catch (error) {
         if (fieldOf(error, 'code') !== 'ERR_OUT_OF_RANGE') throw error
-        lastResult ??= prepare('select changes() as changes, cast(last_insert_rowid() as text) as rowid')
-        const { changes, rowid } = lastResult.get() as { changes: number; rowid: string }
+        resultQuery ??= prepare('select changes() as changes, cast(last_insert_rowid() as text) as rowid')
+        const { changes, rowid } = resultQuery.get() as { changes: number; rowid: string }
         return { changes, lastInsertRowid: BigInt(rowid) }
       }
     }
-    return Object.defineProperty(statement, 'run', { value, configurable: true, writable: true })
+    return Object.defineProperty(statement, 'run', { value: safeRun, configurable: true, writable: true })
   }
-  return Object.defineProperty(database, 'prepare', { value, configurable: true, writable: true })
+  return Object.defineProperty(database, 'prepare', { value: safePrepare, configurable: true, writable: true })
 }

@@ -418,7 +418,7 @@ describe('opening a SQLite file', () => {
       await sqlite('shop', { file: process.argv[1] }).connect().then((shop) => shop.close(), ({ code }) => console.log(code))`
     const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program, path()], { encoding: 'utf8' })
     expect(stdout).toBe('data-unreadable\n')
-    expect(stderr).toContain('HEADRACE_OPEN_FILES')
+    expect(stderr.split('\n').filter((line) => line.includes('HEADRACE_OPEN_FILES'))).toEqual([expect.stringContaining(path())])
   })
 
   it('fails if the file has the tables of a newer Headrace version', async () => {

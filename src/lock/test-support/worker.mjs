@@ -12,7 +12,7 @@
  * Output lines are written synchronously, so the parent receives everything that the worker printed before it was
  * killed or paused.
  *
- * This file imports the built package, which starts faster than the source.
+ * This file imports the built package.
  */
 import { writeSync } from 'node:fs'
 import { createInterface } from 'node:readline'

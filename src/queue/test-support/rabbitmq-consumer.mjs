@@ -2,7 +2,7 @@
  * A RabbitMQ consumer process for tests to kill. The process takes a batch, acknowledges the first three messages,
  * prints what it took, and then holds the remaining messages forever.
  *
- * This file imports the built package, which starts faster than the source.
+ * This file imports the built package.
  */
 import { writeSync } from 'node:fs'
 import { rabbitmqQueue } from 'headrace/rabbitmq'

@@ -7,7 +7,7 @@
  *         { done: n, failed: code }  after a failed append; the next call still runs
  *
  * Each call either appends `size` messages, or takes `size` messages and acknowledges them. Output lines are written
- * synchronously. This file imports the built package, which starts faster than the source.
+ * synchronously. This file imports the built package.
  */
 import { writeSync } from 'node:fs'
 import { sqliteQueue } from 'headrace/sqlite'

@@ -11,7 +11,7 @@
  * writes without using the inbox.
  *
  * Output lines are written synchronously, so the parent receives everything that the worker printed before it was
- * killed or paused. This file imports the built package, which starts faster than the source.
+ * killed or paused. This file imports the built package.
  */
 import { writeSync } from 'node:fs'
 import { postgres, postgresQueue } from 'headrace/postgres'

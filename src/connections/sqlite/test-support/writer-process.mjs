@@ -5,7 +5,7 @@
  *   argv  { user, file }             the component, and the file's path
  *   out   { end: 'written' | code }  one line after each write
  *
- * This file imports the built package, which starts faster than the source.
+ * This file imports the built package.
  */
 import { writeSync } from 'node:fs'
 import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from 'headrace/sqlite'

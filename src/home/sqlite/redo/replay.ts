@@ -86,8 +86,8 @@ function unlessViolated(action: () => boolean): boolean {
 }
 
 /**
- * The driver truncates a string at a NUL character. So each value is bound as two
- * parameters: its content, and a "form" that says how to decode the content.
+ * The driver truncates a string at a NUL character. So each value is bound as two parameters: its content, and a "form"
+ * that says how to decode the content.
  */
 const form = { plain: 2_001, missing: 2_002, json: 2_003, bytes: 2_004 }
 
