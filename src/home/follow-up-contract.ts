@@ -11,6 +11,8 @@ export type FollowUpCause =
 export interface FollowUpFailure {
   readonly code: string
   readonly message: string
+  /** Where `perform` threw, in the form of `originOf`. */
+  readonly stack?: string | undefined
 }
 
 /** The facts about a follow-up that stay with its command, also in a dead letter. */

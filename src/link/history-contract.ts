@@ -46,7 +46,7 @@ export interface CommandPage {
   readonly older: string | null
 }
 
-export interface FailedAttempt extends FollowUpFailure {
+export interface FailedAttempt extends Omit<FollowUpFailure, 'stack'> {
   readonly at: number
   /** 'perform' for a call of `perform`, and 'run' for the handlers of the command. */
   readonly step: 'run' | 'perform'

@@ -15,9 +15,8 @@ export interface PerformCall extends Sender {
   readonly isSuspect: boolean
 }
 
-/** How a call of `perform` has ended: with its result as JSON text, or with a failure. `origin` is as in `FailedAttempt`. */
-export type PerformEnd =
-  { readonly result: string; readonly failure?: undefined } | { readonly failure: FollowUpFailure; readonly origin?: string | null }
+/** How a call of `perform` has ended: with its result as JSON text, or with a failure. */
+export type PerformEnd = { readonly result: string; readonly failure?: undefined } | { readonly failure: FollowUpFailure }
 
 /** What the owner provides to a call of `perform`. */
 export interface PerformHost {

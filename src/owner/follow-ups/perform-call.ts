@@ -71,7 +71,7 @@ export async function callPerform(
     result = await traced.run()
   } catch (error) {
     if (controller.signal.aborted) return { failure: failureOf(controller.signal.reason) }
-    return { failure: failureOf(performError(error)), origin: originOf(error) }
+    return { failure: { ...failureOf(performError(error)), stack: originOf(error) ?? undefined } }
   }
   try {
     return { result: resultText(command, result, options.resultBytesMax) }

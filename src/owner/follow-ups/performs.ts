@@ -53,7 +53,6 @@ export interface EndedCall {
   readonly attempt: number
   readonly ms: number
   readonly failure: FollowUpFailure | null
-  readonly origin?: string | null | undefined
 }
 
 interface CommandCalls {
@@ -165,7 +164,7 @@ export class Performs {
     const { failure = null } = end
     const ms = performance.now() - startedAt
     publish('headrace:perform', () => ({ app: definition.name, command, id, attempt, ms, failure }))
-    this.onCallEnded({ command, tenant, id, attempt, ms, failure, origin: end.failure && end.origin })
+    this.onCallEnded({ command, tenant, id, attempt, ms, failure })
     if (end.failure !== undefined) this.#failed(item, end.failure, state.limits, ms, 0)
     else {
       loaded.failingPerforms.recordSuccess(item.row)

@@ -102,12 +102,13 @@ export class HistoryRecorder {
     this.samples.current.refused += count
   }
 
-  recordPerform({ command, tenant, id, attempt, ms, failure, origin = null }: EndedCall): void {
+  recordPerform({ command, tenant, id, attempt, ms, failure }: EndedCall): void {
     const before = this.#performs.get(command) ?? { calls: 0, meanMs: 0 }
     const calls = Math.min(before.calls + 1, performCallsMax)
     this.#performs.set(command, { calls, meanMs: before.meanMs + (ms - before.meanMs) / calls })
     if (failure === null) return
-    this.#addAttempt(scopedId(command, tenant, id), { code: failure.code, message: failure.message, origin, step: 'perform', attempt })
+    const { code, message, stack: origin = null } = failure
+    this.#addAttempt(scopedId(command, tenant, id), { code, message, origin, step: 'perform', attempt })
   }
 
   attemptsOf(scoped: string, position: number): readonly FailedAttempt[] {
