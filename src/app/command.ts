@@ -19,7 +19,7 @@ import { checkOptions, describeType, refuseExtraArguments } from '../std/options
 import { findUnknownName } from '../std/options/option-names.ts'
 import type { FollowUps } from './follow-up.ts'
 import { limitTable } from './options.ts'
-import { type Perform, performLimitsOf, type PerformOptions } from './perform.ts'
+import { type Perform, type PerformError, performLimitsOf, type PerformOptions } from './perform.ts'
 import { checkPartitionBy } from './routing.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
 import { checkTables, databasesIn, type Tables, type TableWriters } from './table.ts'
@@ -217,7 +217,7 @@ export interface CommandOptions<
   readonly constraints?: Readonly<Record<string, Code>> | undefined
   /** If true, callers cannot send the command. Only a follow-up or a schedule can. A command with `perform` is always internal. */
   readonly internal?: boolean | undefined
-  /** The timeout, the retries and the concurrency of `perform`. */
+  /** The timeout, the retries and the limits of `perform`. */
   readonly performOptions?: PerformOptions | undefined
   /** A one-line description of the command for /openapi.json. */
   readonly summary?: string | undefined
@@ -231,6 +231,11 @@ export interface CommandOptions<
    * 'block' parks them. Default: 'skip'.
    */
   readonly onDeadLetter?: OnDeadLetter | undefined
+  /**
+   * What follows if the command is rejected as a follow-up or a scheduled command, where no caller sees the rejection:
+   * 'skip' only counts and lists it, and 'dead-letter' keeps the command for an operator. Default: 'skip'.
+   */
+  readonly onRejected?: 'skip' | 'dead-letter' | undefined
   /**
    * The command's priority during an overload. When commands arrive faster than they can be written, those with a low
    * priority are refused first. The priority does not change the order of commands. Default: 'normal'.
@@ -295,6 +300,8 @@ export interface Command<Name extends string = string, Input = never, Output = u
   readonly options: CommandOptions<StandardSchemaV1<Input, Output>, Handles>
   readonly handlers: BatchHandlers<Output, Handles, unknown, Decision> | RunHandler<Output, Handles, Decision>
   readonly perform?: Perform<Output, unknown> | undefined
+  /** True if the command has `onPerformFailed`. `handlers.run` calls it in place of `run` if its argument has `error`. */
+  readonly handlesPerformFailure?: boolean | undefined
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result; readonly code: Code }
   /**
@@ -390,6 +397,24 @@ export function command<
      * Write `perform` above `run`, so that TypeScript can infer the type of `performed`.
      */
     readonly perform?: Perform<StandardSchemaV1.InferOutput<Schema>, Performed, StandardSchemaV1.InferOutput<CallerSchema>> | undefined
+    /**
+     * Runs once in place of `run` when `perform` has used its attempts or has given up, and follows the rules of `run`.
+     * The service may have done the work nevertheless. Without this handler, the command becomes a dead letter.
+     *
+     * ```ts
+     * onPerformFailed({ input, error, tables }) {
+     *   tables.orders.update(input.order, { state: 'unpaid', reason: error.message })
+     *   return accept()
+     * }
+     * ```
+     */
+    readonly onPerformFailed?:
+      | ((
+          context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<CallerSchema>> & {
+            readonly error: PerformError
+          },
+        ) => Promise<Decision> | Decision)
+      | undefined
   } & (
       | (BatchHandlers<StandardSchemaV1.InferOutput<Schema>, H, State, HandlerDecision, StandardSchemaV1.InferOutput<CallerSchema>> & {
           readonly run?: undefined
@@ -418,12 +443,13 @@ export function command(
       BatchHandlers<unknown, Handles, unknown, Decision> & {
         readonly run: (context: never) => unknown
         readonly perform: Perform<never, unknown, never>
+        readonly onPerformFailed: (context: never) => unknown
       }
     >,
 ): AnyCommand {
   checkName('command', name)
-  const { load, decide, save, run, perform, ...options } = definition
-  checkNames(`command '${name}'`, options, [...commandOptionNames, 'perform'])
+  const { load, decide, save, run, perform, onPerformFailed, ...options } = definition
+  checkNames(`command '${name}'`, options, [...commandOptionNames, 'perform', 'onPerformFailed'])
   if (typeof options.input?.['~standard']?.validate !== 'function') {
     throw new HeadraceError(
       'app-invalid',
@@ -441,19 +467,21 @@ export function command(
   checkTables(`command '${name}'`, options.tables)
   checkWrites(name, options)
   checkConstraints(name, options.constraints)
-  for (const [handler, value] of Object.entries({ load, decide, save, run, perform })) {
+  for (const [handler, value] of Object.entries({ load, decide, save, run, perform, onPerformFailed })) {
     if (value !== undefined && typeof value !== 'function')
       throw new HeadraceError('app-invalid', `The ${handler} of command '${name}' is not a function.`)
   }
-  checkPerform(name, options, perform !== undefined, run !== undefined)
+  checkPerform(name, options, perform !== undefined, run !== undefined, onPerformFailed !== undefined)
   if (run !== undefined && load === undefined && decide === undefined && save === undefined) {
     // A step of a flow often uses no database. As a table command, it shares the round trips of the other steps.
     if ((perform !== undefined || options.internal === true) && options.databases === undefined) options.tables ??= {}
+    const runEither = (context: object): unknown => ('error' in context ? onPerformFailed : run)?.(context as never)
     return Object.freeze({
       kind: 'command',
       name,
       options: Object.freeze(options),
-      handlers: { run } as RunHandler<unknown, Handles, Decision>,
+      handlers: { run: onPerformFailed === undefined ? run : runEither } as RunHandler<unknown, Handles, Decision>,
+      ...(onPerformFailed !== undefined && { handlesPerformFailure: true }),
       ...(perform !== undefined && { perform: perform as Perform<unknown, unknown> }),
     })
   }
@@ -470,7 +498,17 @@ export function command(
 
 function checkCommandOptions(
   name: string,
-  { caller, databases, retries, timeoutMs, onDeadLetter, priority, rates, invalidates }: Partial<CommandOptions<StandardSchemaV1, Handles>>,
+  {
+    caller,
+    databases,
+    retries,
+    timeoutMs,
+    onDeadLetter,
+    onRejected,
+    priority,
+    rates,
+    invalidates,
+  }: Partial<CommandOptions<StandardSchemaV1, Handles>>,
 ): void {
   checkCaller(`command '${name}'`, caller)
   checkDatabases(`command '${name}'`, databases)
@@ -483,6 +521,11 @@ function checkCommandOptions(
       `onDeadLetter of command '${name}' must be 'skip' or 'block', not ${JSON.stringify(onDeadLetter)}.`,
     )
   }
+  if (onRejected !== undefined && onRejected !== 'skip' && onRejected !== 'dead-letter')
+    throw new HeadraceError(
+      'option-invalid',
+      `onRejected of command '${name}' must be 'skip' or 'dead-letter', not ${JSON.stringify(onRejected)}.`,
+    )
   if (priority !== undefined && !Object.hasOwn(sharedPartitions, priority)) {
     const known = Object.keys(sharedPartitions).join(', ')
     throw new HeadraceError('option-invalid', `priority of command '${name}' must be one of ${known}, not ${JSON.stringify(priority)}.`)
@@ -497,12 +540,14 @@ function checkPerform(
   { internal, performOptions }: Partial<CommandOptions<StandardSchemaV1, Handles>>,
   hasPerform: boolean,
   hasRun: boolean,
+  handlesFailure: boolean,
 ): void {
   const refuse = (problem: string): never => {
     throw new HeadraceError('app-invalid', `Command '${name}' ${problem}`)
   }
   if (internal !== undefined) checkBoolean(`internal of command '${name}'`, internal)
   if (!hasPerform && performOptions !== undefined) refuse('has performOptions, but no perform.')
+  if (!hasPerform && handlesFailure) refuse('has onPerformFailed, but no perform.')
   if (hasPerform && !hasRun) refuse('has perform, so it needs run, which receives the result as performed.')
   if (hasPerform && internal === false)
     refuse('has perform, so callers cannot send it. Remove internal: false, and send it as a follow-up.')
@@ -566,6 +611,7 @@ const commandOptionNames = [
   'summary',
   'retries',
   'onDeadLetter',
+  'onRejected',
   'priority',
   'rates',
   'timeoutMs',

@@ -393,7 +393,7 @@ export class NodeLink implements Link, CommandHolder {
       databases,
       partitions,
       routes,
-      partitionStatus: async (shouldOwn) => this.#ownership.partitionStatus(shouldOwn),
+      partitionStatus: async (...args) => this.#ownership.partitionStatus(...args),
       nodes: () => listNodes(this.#ownership.heartbeats, this.#lifetime),
       vitals: () => healthMetrics.read(),
       drain: async (node, draining) => {

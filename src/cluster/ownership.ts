@@ -101,6 +101,8 @@ export class OwnershipController {
   #ownsSince = 0
   /** True if placement has chosen this node for the partition. */
   #isWanted = false
+  /** True once the node is stopping. */
+  #isLeaving = false
   /** The promise of the most recently started role transition. Never rejects. */
   #transition: Promise<void> = Promise.resolve()
   /** This lifetime also tracks the work of `Owner` instances that have lost ownership, until they have stopped applying commands. */
@@ -249,7 +251,9 @@ export class OwnershipController {
     // had already become the owner.
     const namedSuccessor = ownership.successor === name ? null : ownership.successor
     const next = namedSuccessor ?? (isDraining ? this.successor : null)
-    if (next !== null) this.#startTransition(() => this.#handOver(next))
+    if (next === null && !this.#isLeaving) return this.owner?.performs.resume()
+    // The next owner would repeat the running calls of `perform`. Until they have ended, this node goes on applying commands.
+    if (this.owner?.performs.windDown() !== false && next !== null) this.#startTransition(() => this.#handOver(next))
   }
 
   /**
@@ -265,7 +269,8 @@ export class OwnershipController {
   }
 
   /** Returns the status of this process for its node, and records whether placement has chosen that node for the partition. */
-  partitionStatus(shouldOwn: boolean): PartitionStatus {
+  partitionStatus(shouldOwn: boolean, isLeaving = false): PartitionStatus {
+    this.#isLeaving ||= isLeaving
     if (shouldOwn && !this.#isWanted) this.heartbeats.trigger()
     this.#isWanted = shouldOwn
     const { clusterState, lastError } = this.heartbeats
@@ -459,7 +464,12 @@ export class OwnershipController {
   /** Hands over ownership if another node is available, so that the new owner can respond to this node's in-flight commands. */
   async resign(): Promise<void> {
     this.#stopGracePeriod.after(this.#dependencies.definition.options.stopTimeoutMs, 'idle', () => this.#stopGracePeriod.end())
+    this.#isLeaving = true
     await this.waitForTransition()
+    while (this.role === 'owner' && this.owner?.performs.windDown() === false) {
+      await this.owner.performs.finish()
+      await this.waitForTransition()
+    }
     const next = this.role === 'owner' ? this.successor : null
     if (next !== null) this.#startTransition(() => this.#handOver(next))
     await this.waitForTransition()

@@ -123,10 +123,12 @@ export interface RedriveResult {
    */
   readonly blocked: boolean
   /**
-   * Present if the dead letter was a follow-up that had not reached its key, such as one whose `perform` failed. Such a
-   * dead letter is not parked. Instead, the follow-up with this number is due again.
+   * Present if the dead letter was a follow-up that had not run, such as one whose `perform` failed. The follow-up with
+   * this number is due again.
    */
   readonly rescheduled?: number
+  /** True if a rescheduled follow-up is also parked, because its dead letter had blocked its key. */
+  readonly isParked?: boolean
 }
 
 /** An event that a command emitted. The event is published after the command has committed. */

@@ -29,6 +29,10 @@ export interface FollowUpOrigin {
   readonly performed?: string | undefined
   /** The reason why the follow-up becomes a dead letter instead of being applied. */
   readonly failure?: FollowUpFailure | undefined
+  /** The last error of a `perform` that has used its attempts. `onPerformFailed` receives it. */
+  readonly performError?: (FollowUpFailure & { readonly attempts: number }) | undefined
+  /** True if the follow-up's dead letter has blocked its key (see `owner/follow-ups/placeholders.ts`). */
+  readonly keepsPlace?: boolean | undefined
 }
 
 /** The calls of `perform` that have not succeeded. */
@@ -63,7 +67,7 @@ export interface StoredFollowUp extends FollowUpOrigin {
   /** The time of the commit that stored the row, in milliseconds since 1970. */
   readonly storedAt?: number | undefined
   readonly command: string
-  /** The key at the time of the send. It is used only if the follow-up cannot be validated before it is admitted. */
+  /** The key at the time of the send, or of the last call. A follow-up that is validated before it is admitted gets its key anew. */
   readonly key?: string | undefined
   readonly tenant: string
   /** The id that the handlers receive, without the command name and the tenant. */

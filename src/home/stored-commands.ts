@@ -82,7 +82,16 @@ export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, wait
     const known = newerCommandState(deadLetter, outcomes.get(id), parked.has(id) || rescheduled.has(id) || waits(id))
     if (known === undefined && followUp?.failure !== undefined) {
       rescheduled.set(id, followUp.number)
-      return { position, key, known, blocked: false, rescheduled: followUp.number }
+      // The later commands of a blocked key must wait for the follow-up, so a placeholder is parked ahead of them.
+      if (blocks) parked.set(id, redrivenEntry({ ...deadLetter, followUp: { ...followUp, failure: undefined } }))
+      return {
+        position,
+        key,
+        known,
+        blocked: blocks && !stillBlocked.has(key),
+        rescheduled: followUp.number,
+        ...(blocks && { isParked: true }),
+      }
     }
     if (known === undefined) parked.set(id, redrivenEntry(deadLetter))
     return { position, key, known, blocked: !stillBlocked.has(key) && (known === undefined || blocks) }
@@ -92,7 +101,7 @@ export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, wait
     parked: [...parked.values()],
     resumedKeys: [...new Set(results.flatMap(({ key, blocked }) => (blocked ? [key] : [])))],
     rescheduled: [...rescheduled.values()],
-    ids: [...parked.keys(), ...rescheduled.keys()],
+    ids: [...new Set([...parked.keys(), ...rescheduled.keys()])],
   }
 }
 

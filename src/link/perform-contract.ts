@@ -1,4 +1,5 @@
 /** What the owner exchanges with the code that calls `perform`, which may run in another process. */
+import type { NextAttempt } from '../app/perform-retry.ts'
 import type { FollowUpFailure } from '../home/follow-up-contract.ts'
 import type { QueryMessage, Sender } from './contract.ts'
 
@@ -16,11 +17,20 @@ export interface PerformCall extends Sender {
 }
 
 /** How a call of `perform` has ended: with its result as JSON text, or with a failure. */
-export type PerformEnd = { readonly result: string; readonly failure?: undefined } | { readonly failure: FollowUpFailure }
+export type PerformEnd = (
+  | { readonly result: string; readonly failure?: undefined }
+  | { readonly failure: FollowUpFailure; readonly next?: NextAttempt | undefined }
+) & {
+  /** Present if the call was given up while its code was running. Resolves when that code has returned, or its process has ended. */
+  readonly overrun?: Promise<void> | undefined
+}
+
+/** How long an aborted call gets to clean up before its process is ended, in milliseconds. */
+export const cleanUpMsMax = 500
 
 /** What the owner provides to a call of `perform`. */
 export interface PerformHost {
-  /** Aborts when the owner stops. The owner then ignores how the call ends. */
+  /** Aborts when the owner gives up all of its calls. It then ignores how they end. */
   readonly signal: AbortSignal
   ask(message: QueryMessage): Promise<string>
 }

@@ -38,6 +38,7 @@ import type { HistoryRecorder } from './history/recorder.ts'
 import { isClosed, isOutage } from './failures/retry-policy.ts'
 import type { CommandLog } from './command-log/command-log.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
+import { isPlaceholder } from './follow-ups/placeholders.ts'
 import { LockContention } from './failures/lock-contention.ts'
 import { homeProbeMs, Outage, refusalAfter } from './failures/outage.ts'
 import { recordAttempt } from './failures/suspects.ts'
@@ -275,12 +276,13 @@ export class Loop {
   }
 
   async #applyParked(): Promise<void> {
-    const { definition, home, backlog } = this.#dependencies
+    const { definition, home, backlog, followUps } = this.#dependencies
     const { keys, keyLimit } = backlog.takeDue()
     if (keys.length === 0) return
     this.#dependencies.stalls.workStarted('read', 0)
     const { batchCommandsMax, batchBytesMax } = definition.options
-    const entries = await this.#retryDuringOutage(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
+    let entries = await this.#retryDuringOutage(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
+    if (entries.some(isPlaceholder)) entries = await this.#retryDuringOutage(() => followUps.placeholders.resolve(entries))
     const commands = backlog.takeParked(keys, entries)
     await this.#retryDuringOutage(() => recordAttempt(home, commands))
     this.#suspectsLeft = commands[0]?.entry.suspect === true ? commands.length : 0

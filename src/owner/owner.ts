@@ -53,6 +53,7 @@ import { isFatal, isOutage } from './failures/retry-policy.ts'
 import type { Authenticator } from './authenticator.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { FollowUpInspection } from './follow-ups/inspect.ts'
+import type { Performs } from './follow-ups/performs.ts'
 import { WriteHealth } from './health/write-health.ts'
 import { HistoryInspection } from './history/inspect.ts'
 import { HistoryRecorder } from './history/recorder.ts'
@@ -230,7 +231,10 @@ export class Owner implements Link {
       ...services,
       vitals: async () => this.healthMetrics,
       status: () => this.status(),
-      partitionStatus: async () => this.partitionStatus,
+      partitionStatus: async (_shouldOwn, isLeaving) => {
+        if (isLeaving === true) followUps.performs.windDown()
+        return this.partitionStatus
+      },
       readiness: async () => this.readiness,
       ...ownerOperations({
         home,
@@ -436,7 +440,7 @@ export class Owner implements Link {
   }
 
   /**
-   * Stops accepting commands, finishes the commands that exist only in this process, and closes home. If `successor` is
+   * Stops accepting commands, finishes the calls and the commands that exist only in this process, and closes home. If `successor` is
    * given, ownership is handed over to that node.
    */
   stop(successor?: string): Promise<void> {
@@ -447,13 +451,16 @@ export class Owner implements Link {
     if (this.#state === 'ready') this.#state = 'stopping'
     const { definition, queues, queries, followUps } = this.#dependencies
     const { stopTimeoutMs } = definition.options
-    const startedAt = performance.now()
+    const { performs } = followUps
+    const startedAt = performs.windsDownSince ?? performance.now()
     queues.stop()
-    const performing = followUps.stop(false)
-    if (followUps.performs.isRunning) await performing
-    await this.#loop.stop(stopTimeoutMs - (performance.now() - startedAt))
+    followUps.stop()
+    if (!performs.windDown()) await performs.finish()
+    const aborted = performs.abort()
+    await this.#loop.stop(startedAt + stopTimeoutMs - performance.now())
     this.#close(stoppingError())
     await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
+    await aborted
     // Keep the query service open if this node becomes a standby, because a standby still serves queries.
     if (!this.#home.shared || (this.#state === 'stopping' && successor === undefined)) await queries.close()
     // A failure to close home is only a warning, because everything that was acknowledged to callers is already on disk.
@@ -515,6 +522,11 @@ export class Owner implements Link {
     this.#loop.hold(isHeld)
   }
 
+  /** Lets a node wait for the running calls of `perform` before it hands over. Commands are applied meanwhile. */
+  get performs(): Pick<Performs, 'windDown' | 'finish' | 'resume'> {
+    return this.#dependencies.followUps.performs
+  }
+
   /** Puts this owner into the 'failed' state. Called when the node learns that this owner must not continue. */
   loseOwnership(error: HeadraceError): void {
     this.#fail(error)
@@ -528,7 +540,7 @@ export class Owner implements Link {
     if (this.#state === 'failed' || this.#state === 'stopped') return
     this.#state = 'failed'
     this.#failure = error
-    const { definition, failed, queues } = this.#dependencies
+    const { definition, failed, queues, followUps } = this.#dependencies
     publish('headrace:notice', () => ({
       app: definition.name,
       level: failed === undefined ? 'error' : 'warn',
@@ -545,7 +557,8 @@ export class Owner implements Link {
     // Stop reading commands from the queues and from home. Any commands that were read now would still be applied, but no caller
     // would receive their outcomes.
     queues.stop()
-    detach(this.#dependencies.followUps.stop(true))
+    followUps.stop()
+    detach(followUps.performs.abort())
     detach(this.#loop.stop(definition.options.stopTimeoutMs))
   }
 }

@@ -293,20 +293,21 @@ export class Agent implements RunningApp {
     return this.operations.status()
   }
 
-  /** Lets the other nodes take this node's partitions, for up to half of `stopTimeoutMs`. Then stops the remaining ones. */
+  /** Lets the other nodes take this node's partitions, for up to half of `stopTimeoutMs`. Then stops the remaining ones. All of them wind down their calls of `perform` from the start. */
   stop(): Promise<void> {
     return this.#lifetime.close(async () => {
       const { definition } = this.#options
       const partitions = this.#partitions
-      const halfMs = definition.options.stopTimeoutMs / 2
+      const { stopTimeoutMs } = definition.options
+      const startedAt = performance.now()
       const wasReady = this.#state === 'ready'
       if (this.#state !== 'failed') this.#state = 'stopping'
       partitions.isLeaving = true
       this.#membership.announce()
       const mayHandOver = (): boolean =>
         partitions.local.some(({ state, index }) => state === 'owner' && partitions.nodes.some((node) => canTake(node, index)))
-      if (wasReady) await this.#waitUntil(() => this.#router.commandCount === 0 && !mayHandOver(), halfMs)
-      await partitions.close(halfMs)
+      if (wasReady) await this.#waitUntil(() => this.#router.commandCount === 0 && !mayHandOver(), stopTimeoutMs / 2)
+      await partitions.close(startedAt + stopTimeoutMs - performance.now())
       this.#running.end()
       this.#router.close()
       await this.#queryRouting.close()

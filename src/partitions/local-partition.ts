@@ -35,6 +35,8 @@ export class LocalPartition {
   readonly path: string
   /** Null until the process has joined its home. */
   link: Link | null = null
+  /** True once the node is stopping. */
+  isLeaving = false
   readonly #process: PartitionProcess
   readonly #events: LocalPartitionEvents
   readonly #lifetime = new Lifetime()
@@ -89,7 +91,7 @@ export class LocalPartition {
     this.excuse()
     while (!signal.aborted) {
       // The request fails while the process is being restarted, and the process then counts as stalled after a while.
-      const status = await callOperation(link, 'partitionStatus', [this.#isChosen]).catch(() => null)
+      const status = await callOperation(link, 'partitionStatus', [this.#isChosen, this.isLeaving]).catch(() => null)
       if (status !== null && !signal.aborted) this.#observe(status as PartitionStatus)
       await this.#wakeup.wait({ signal, ms: this.state === 'standby' ? standbyPollMs : pollMs })
     }

@@ -97,6 +97,7 @@ export class NodePartitions {
       return
     }
     local.isChosen = chosen === name
+    local.isLeaving = this.isLeaving
     const { state } = local
     if (state === 'owner') this.#failures.delete(index)
     const isSpare = state === 'starting' || state === 'standby' || state === 'stalled'

@@ -33,13 +33,12 @@ export function definitionOf(app: Definition, appDataDir: string, partition: Par
     ...handle,
     connect: (options?: ConnectOptions) => (handle as ParticipantHandle).connect({ ...options, homeSchema, sharesLocks }),
   })
-  const { linkPort, stopTimeoutMs } = app.options
+  const { linkPort } = app.options
   const definition: Definition = {
     ...app,
     partition,
     databases: homeSchema === undefined ? databases : databases.map(withHome),
-    // A node that stops uses the first half of its time to hand its partitions over.
-    options: { ...app.options, linkPort: linkPort === 0 ? 0 : linkPort + index, stopTimeoutMs: Math.ceil(stopTimeoutMs / 2) },
+    options: { ...app.options, linkPort: linkPort === 0 ? 0 : linkPort + index },
     // Only the name of a schedule is the same in all versions of the app.
     schedules: new Map([...(app.schedules ?? [])].filter(([name]) => partitionOfValue(name, count) === index)),
   }

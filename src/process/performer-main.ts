@@ -3,12 +3,13 @@
  * or end the owner. The owner process starts it (`performers.ts`).
  */
 import { performLimitsOf } from '../app/perform.ts'
-import type { PerformEnd, PerformHost } from '../link/perform-contract.ts'
+import type { PerformHost } from '../link/perform-contract.ts'
 import { deserializeError } from '../link/protocol.ts'
 import { callPerform } from '../owner/follow-ups/perform-call.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
+import { HeadraceError } from '../std/errors/errors.ts'
 import { suppressPermissionWarnings } from '../std/os/permission-warnings.ts'
 import { handleUnhandledRejections, runAsChild } from './child-runtime.ts'
 import { type LaunchConfig, loadConfiguredApp } from './launch-config.ts'
@@ -24,7 +25,9 @@ runAsChild<LaunchConfig>(async ({ queue: _, ...app }, { forwardLogs }) => {
   const { definition } = await loadConfiguredApp(app)
   forwardLogs(definition.name)
   handleUnhandledRejections(definition.name)
-  const lifetime = new Lifetime()
+  const lifetime = new Lifetime(() => new HeadraceError('stopping'))
+  // This process also exits when its owner has died. The calls then get their abort signal, but no further time.
+  process.once('exit', () => lifetime.end())
   const send = groupedSender<FromPerformer>((messages) => process.send?.({ kind: 'messages', messages }))
   const queries = new Map<number, Deferred<string>>()
   let lastQuery = 0
@@ -48,14 +51,23 @@ runAsChild<LaunchConfig>(async ({ queue: _, ...app }, { forwardLogs }) => {
       return result.promise
     }
     const blockedBefore = measureBlocked()
-    const end: PerformEnd = await callPerform(definition, call, { signal: lifetime.signal, ask })
+    const { overrun, ...end } = await callPerform(definition, call, { signal: lifetime.signal, ask })
     const { timeoutMs } = performLimitsOf(call.command, definition.commands.get(call.command)?.options.performOptions)
-    send({ kind: 'end', number, end, wasBlocked: measureBlocked() - blockedBefore > blockedShareMax * timeoutMs })
+    send({
+      kind: 'end',
+      number,
+      end,
+      wasBlocked: measureBlocked() - blockedBefore > blockedShareMax * timeoutMs,
+      overruns: overrun !== undefined,
+    })
+    if (overrun === undefined) return
+    await overrun
+    send({ kind: 'returned', number })
   }
 
   process.on('message', ({ messages = [] }: { readonly messages?: readonly ToPerformer[] }) => {
     for (const message of messages) {
-      if (message.kind === 'call') detach(run(message))
+      if (message.kind === 'call') detach(lifetime.track(run(message)))
       else {
         if (message.error === undefined) queries.get(message.number)?.resolve(message.result)
         else queries.get(message.number)?.reject(deserializeError(message.error))
@@ -63,5 +75,5 @@ runAsChild<LaunchConfig>(async ({ queue: _, ...app }, { forwardLogs }) => {
       }
     }
   })
-  return { stop: async () => lifetime.end() }
+  return { stop: () => lifetime.close() }
 })

@@ -12,8 +12,9 @@ export type ToPerformer =
 
 export type FromPerformer =
   | { readonly kind: 'heartbeat' }
-  /** `wasBlocked` is true if the event loop was blocked for much of the call's timeout, by this call or by another one. */
-  | { readonly kind: 'end'; readonly number: number; readonly end: PerformEnd; readonly wasBlocked: boolean }
+  /** `wasBlocked` is true if the event loop was blocked for much of the call's timeout, by this call or by another one. If `overruns` is true, 'returned' follows. */
+  | { readonly kind: 'end'; readonly number: number; readonly end: PerformEnd; readonly wasBlocked: boolean; readonly overruns: boolean }
+  | { readonly kind: 'returned'; readonly number: number }
   | { readonly kind: 'query'; readonly call: number; readonly number: number; readonly message: QueryMessage }
 
 /** Returns a function that collects the messages of one turn of the event loop, and passes them to `write` together. */

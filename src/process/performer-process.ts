@@ -1,8 +1,14 @@
-/** The owner's end of one performer process, from its start to its exit. */
+/**
+ * The owner's end of one performer process, from its start to its exit.
+ *
+ * A call *overruns* if its code goes on after its timeout. Only the end of the process can end that code. So a long
+ * overrun *retires* the process: it gets no more calls, and stops when its other calls have ended.
+ */
 import type { ChildProcess } from 'node:child_process'
-import type { PerformCall, PerformEnd, PerformHost } from '../link/perform-contract.ts'
+import { cleanUpMsMax, type PerformCall, type PerformEnd, type PerformHost } from '../link/perform-contract.ts'
 import { deserializeError, serializeError } from '../link/protocol.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
+import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { forkBundled, type ToChild, type ToParent } from './child-supervisor.ts'
@@ -11,6 +17,8 @@ import { type FromPerformer, groupedSender, performerTickMs, type ToPerformer } 
 
 /** How long a performer may take to load the app, in milliseconds. */
 const loadMsMax = 60_000
+/** How long a call may overrun before it retires its process, in milliseconds. */
+const overrunMsMax = 10_000
 
 /** How a call has ended, or why its process has ended first. */
 export type CallResult = { readonly end: PerformEnd; readonly wasBlocked: boolean } | { readonly end: null; readonly exit: string }
@@ -18,6 +26,7 @@ export type CallResult = { readonly end: PerformEnd; readonly wasBlocked: boolea
 export interface PerformerOptions {
   readonly config: LaunchConfig
   readonly warn: (message: string) => void
+  readonly mayRetire: () => boolean
 }
 
 export class PerformerProcess {
@@ -25,15 +34,19 @@ export class PerformerProcess {
   readonly ready: Promise<boolean>
   /** How long the event loop of the process may be blocked before the process is killed, in milliseconds. */
   blockedMsMax = loadMsMax
+  isRetired = false
   readonly #options: PerformerOptions
   readonly #ready = deferred<boolean>()
   readonly #calls = new Map<number, { readonly result: Deferred<CallResult>; readonly host: PerformHost }>()
+  readonly #overruns = new Map<number, { readonly returned: Deferred<void>; readonly since: number }>()
+  readonly #ended = deferred<void>()
   readonly #lifetime = new Lifetime()
   readonly #send = groupedSender<ToPerformer>((messages) => this.#write({ kind: 'messages', messages }))
   #child: ChildProcess | null = null
   #lastCall = 0
   #silentMs = 0
   #exit = ''
+  #isStopping = false
 
   constructor(options: PerformerOptions) {
     this.#options = options
@@ -42,6 +55,7 @@ export class PerformerProcess {
     this.#lifetime.every(performerTickMs, 'idle', () => {
       this.#silentMs += performerTickMs
       if (this.#silentMs > this.blockedMsMax) this.#fail('hung and was killed')
+      else this.#checkOverruns()
     })
     try {
       this.#child = forkBundled('performer-main')
@@ -55,6 +69,10 @@ export class PerformerProcess {
 
   get hasEnded(): boolean {
     return this.#lifetime.isClosed
+  }
+
+  get takesCalls(): boolean {
+    return !this.hasEnded && !this.isRetired && !this.#isStopping
   }
 
   /** True if no call has run in the process yet. */
@@ -71,20 +89,42 @@ export class PerformerProcess {
     return result.promise
   }
 
+  /** Aborts the running calls, and ends the process when they have returned, or after `cleanUpMsMax`. Resolves when it has ended. */
+  stop(): Promise<void> {
+    if (this.#isStopping) return this.#ended.promise
+    this.#isStopping = true
+    this.#write({ kind: 'stop' } satisfies ToChild<LaunchConfig>)
+    if (this.#calls.size + this.#overruns.size === 0) this.#end('was stopped')
+    else this.#lifetime.after(cleanUpMsMax, 'busy', () => this.#end('was stopped'))
+    return this.#ended.promise
+  }
+
+  #checkOverruns(): void {
+    const [oldest] = this.#overruns.values()
+    if (this.takesCalls && oldest !== undefined && performance.now() - oldest.since > overrunMsMax && this.#options.mayRetire()) {
+      this.isRetired = true
+      this.#options.warn('A call of perform ignores its signal, and goes on after its timeout. Its process is replaced.')
+    }
+    if (this.isRetired && this.#calls.size === 0) detach(this.stop())
+  }
+
   /** Kills the process. `exit` is the reason that its running calls get. */
-  end(exit = 'was stopped'): void {
+  #end(exit: string): void {
     if (this.hasEnded) return
     this.#exit = exit
     this.#lifetime.end()
     this.#child?.kill('SIGKILL')
     this.#ready.resolve(false)
+    this.#ended.resolve()
     for (const { result } of this.#calls.values()) result.resolve({ end: null, exit })
+    for (const { returned } of this.#overruns.values()) returned.resolve()
     this.#calls.clear()
+    this.#overruns.clear()
   }
 
   #fail(exit: string): void {
-    if (!this.hasEnded) this.#options.warn(`The process that calls perform ${exit}.`)
-    this.end(exit)
+    if (!this.hasEnded && !this.#isStopping) this.#options.warn(`The process that calls perform ${exit}.`)
+    this.#end(exit)
   }
 
   #write(message: object): void {
@@ -103,8 +143,15 @@ export class PerformerProcess {
 
   #handle(message: FromPerformer): void {
     if (message.kind === 'end') {
-      this.#calls.get(message.number)?.result.resolve(message)
-      this.#calls.delete(message.number)
+      const { number, end, wasBlocked, overruns } = message
+      const call = this.#calls.get(number)
+      if (call === undefined) return
+      if (overruns) this.#overruns.set(number, { returned: deferred(), since: performance.now() })
+      call.result.resolve({ end: { ...end, overrun: this.#overruns.get(number)?.returned.promise }, wasBlocked })
+      this.#calls.delete(number)
+    } else if (message.kind === 'returned') {
+      this.#overruns.get(message.number)?.returned.resolve()
+      this.#overruns.delete(message.number)
     } else if (message.kind === 'query') {
       const { number } = message
       const asked = this.#calls.get(message.call)?.host.ask(message.message) ?? Promise.reject(new Error('The call of perform has ended.'))

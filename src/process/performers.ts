@@ -11,6 +11,7 @@ import type { Definition } from '../app/definition.ts'
 import { performLimitsOf } from '../app/perform.ts'
 import type { PerformCall, PerformEnd, PerformHost, PerformRunner } from '../link/perform-contract.ts'
 import { backoffMs, pause } from '../std/async/backoff.ts'
+import { detach } from '../std/async/detach.ts'
 import { Semaphore } from '../std/async/semaphore.ts'
 import { publish } from '../std/diagnostics.ts'
 import type { LaunchConfig } from './launch-config.ts'
@@ -45,6 +46,8 @@ export class Performers {
   readonly #definition: Definition
   readonly #config: LaunchConfig
   readonly #processes = new Map<string, PerformerProcess>()
+  /** The last process that was replaced because it had retired. Only one such process may exist at a time. */
+  #retired: PerformerProcess | null = null
   readonly #isolations = new Map<string, Isolation>()
   /** The signal of the current term as the owner. A node can be the owner several times. */
   #term: AbortSignal | null = null
@@ -52,7 +55,6 @@ export class Performers {
   constructor(definition: Definition, config: LaunchConfig) {
     this.#definition = definition
     this.#config = config
-    process.once('exit', () => this.#endAll())
   }
 
   /** Starts the shared process, so that the first call does not wait for the app to load. */
@@ -64,7 +66,7 @@ export class Performers {
     if (this.#term !== host.signal) {
       this.#term = host.signal
       // The next owner repeats the running calls, so they must not go on here.
-      host.signal.addEventListener('abort', () => this.#endAll(), { once: true })
+      host.signal.addEventListener('abort', () => this.#stopAll(), { once: true })
     }
     let { isSuspect } = call
     while (!host.signal.aborted) {
@@ -78,6 +80,7 @@ export class Performers {
       performer.blockedMsMax = sharedBlockedMsMax
       const result = await performer.call(call, host)
       if (result.end !== null && isConclusive(result)) return result.end
+      await result.end?.overrun
       isSuspect = true
     }
     return stopped
@@ -100,7 +103,7 @@ export class Performers {
       isolation.isCrashing = false
       return result.end
     } finally {
-      if (--isolation.waiting === 0) this.#processes.get(command)?.end()
+      if (--isolation.waiting === 0) detach(this.#processes.get(command)?.stop())
       isolation.lock.release()
     }
   }
@@ -115,7 +118,7 @@ export class Performers {
       performer.blockedMsMax = timeoutMs + aloneSlackMs
       const result = await performer.call(call, host)
       // A call that has timed out may still be running, and must not harm the next call.
-      if (result.end?.failure?.code === 'handler-timeout') performer.end()
+      if (result.end?.failure?.code === 'handler-timeout') await performer.stop()
       // An earlier call may have left the cause behind, such as a timer that throws, or a memory leak.
       if (isFresh || isConclusive(result)) return result
     }
@@ -125,7 +128,7 @@ export class Performers {
   async #readyProcess(name: string, signal: AbortSignal): Promise<PerformerProcess | null> {
     for (let attempt = 0; !signal.aborted; attempt++) {
       const performer = this.#processOf(name)
-      if ((await performer.ready) && !performer.hasEnded) return performer
+      if ((await performer.ready) && performer.takesCalls) return performer
       await pause(
         backoffMs(attempt, restartBaseMs, restartMaxMs, () => 1),
         signal,
@@ -136,15 +139,16 @@ export class Performers {
 
   #processOf(name: string): PerformerProcess {
     let performer = this.#processes.get(name)
-    if (performer === undefined || performer.hasEnded) {
+    if (performer?.takesCalls !== true) {
+      if (performer?.isRetired === true) this.#retired = performer
       const warn = (message: string): void => publish('headrace:notice', () => ({ app: this.#definition.name, level: 'warn', message }))
-      performer = new PerformerProcess({ config: this.#config, warn })
+      performer = new PerformerProcess({ config: this.#config, warn, mayRetire: () => this.#retired?.hasEnded !== false })
       this.#processes.set(name, performer)
     }
     return performer
   }
 
-  #endAll(): void {
-    for (const performer of this.#processes.values()) performer.end()
+  #stopAll(): void {
+    for (const performer of [...this.#processes.values(), this.#retired]) detach(performer?.stop())
   }
 }

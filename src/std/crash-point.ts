@@ -105,10 +105,8 @@ export const sagaCrashPointNames = [
 
 export type SagaCrashPointName = (typeof sagaCrashPointNames)[number]
 
-/** The crash points around a call of `perform`: after its start has committed, after the call, and after its result has committed. */
-export const performCrashPointNames = ['perform.before-call', 'perform.after-call', 'perform.after-result'] as const
-
-export type PerformCrashPointName = (typeof performCrashPointNames)[number]
+/** The crash points around a call of `perform`: after its start has committed, after the call, and after its result or its last failure has committed. */
+export type PerformCrashPointName = 'perform.before-call' | 'perform.after-call' | 'perform.after-result' | 'perform.after-last-failure'
 
 /** The crash points while follow-ups move to another partition: before a page is sent, after its commit there, and after the confirmation. */
 export const partitionCrashPointNames = ['partition.before-deliver', 'partition.after-receive', 'partition.after-deliver'] as const

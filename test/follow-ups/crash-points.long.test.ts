@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, test } from 'vitest'
-import { performCrashPointNames } from '../../src/std/crash-point.ts'
+import type { PerformCrashPointName } from '../../src/std/crash-point.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
 import { everyPair } from '../support/every-pair.ts'
@@ -25,12 +25,19 @@ interface Crash {
   readonly points: readonly string[]
   /** The number of calls that the service has received at the last crash, and at the end. */
   readonly calls: readonly [atCrash: number, atEnd: number]
+  /** True if `perform` gives up, so that `onPerformFailed` runs in place of `run`. */
+  readonly givesUp?: boolean
 }
 
-const callsAt = { 'perform.before-call': [0, 1], 'perform.after-call': [1, 2], 'perform.after-result': [1, 1] } as const
+const callsAt = {
+  'perform.before-call': [0, 1],
+  'perform.after-call': [1, 2],
+  'perform.after-result': [1, 1],
+  'perform.after-last-failure': [1, 1],
+} as const satisfies Record<PerformCrashPointName, unknown>
 
 const performCrashes: readonly Crash[] = [
-  ...performCrashPointNames.map((name) => ({ title: `at ${name}`, points: [name], calls: callsAt[name] })),
+  ...Object.entries(callsAt).map(([name, calls]) => ({ title: `at ${name}`, points: [name], calls, givesUp: name.endsWith('failure') })),
   { title: 'during the call', points: [duringCall], calls: [1, 2] },
 ]
 
@@ -67,23 +74,25 @@ const commitCrashes = (layout: Layout): Crash[] => [
   ...batchPoints[layout].flatMap(([name, ofCause, ofRun]): Crash[] => [
     { title: `at ${name} of the cause`, points: [`${name}:${ofCause}`], calls: [0, 1] },
     { title: `at ${name} of run`, points: [`${name}:${ofRun}`], calls: [1, 1] },
+    { title: `at ${name} of onPerformFailed`, points: [`${name}:${ofRun}`], calls: [1, 1], givesUp: true },
   ]),
   ...['append.before-commit', 'append.after-commit'].flatMap((name): Crash[] => [
     { title: `at ${name} of the cause`, points: [name], calls: [0, 1] },
     // A due follow-up is appended to the waiting commands only after a crash.
     { title: `at ${name} of run`, points: ['perform.after-result', name], calls: [1, 1] },
+    { title: `at ${name} of onPerformFailed`, points: ['perform.after-last-failure', name], calls: [1, 1], givesUp: true },
   ]),
 ]
 
 /** Runs the program, and returns its exit code or the signal that has ended it. */
-async function sell(world: World, point = ''): Promise<string> {
+async function sell(world: World, givesUp: boolean, point = ''): Promise<string> {
   const env = { ...process.env, ...world.environment, HEADRACE_CRASH_POINT: point }
   const child: ChildProcess = spawn(process.execPath, [program, world.dataDir], { env, stdio: ['ignore', 'ignore', 'pipe'] })
   afterTest(() => child.kill('SIGKILL'))
   const exit = once(child, 'exit')
   world.respond = async () => {
     if (point === duringCall && child.kill('SIGKILL')) await exit
-    return { paid: true }
+    return { paid: true, givesUp }
   }
   const [[code, signal], stderr] = await Promise.all([exit, text(child.stderr as NodeJS.ReadableStream)])
   return signal ?? (code === 0 ? 'finished' : `exit code ${code}: ${stderr}`)
@@ -100,19 +109,23 @@ const cases = [
 ]
 
 describe('run is applied once, and the service sees one id, when the process is killed', () => {
-  for (const { layout, title, points, calls } of cases) {
+  for (const { layout, title, points, calls, givesUp = false } of cases) {
     const missing = layoutMissing(layout)
     test.skipIf(missing !== null)(`${title}, on ${layout}${skipSuffix(missing)}`, async () => {
       const world = await World.create('seats', layout)
-      for (const point of points) expect(await sell(world, point)).toBe('SIGKILL')
+      for (const point of points) expect(await sell(world, givesUp, point)).toBe('SIGKILL')
       const callsAtCrash = world.calls.length
-      expect(await sell(world)).toBe('finished')
+      expect(await sell(world, givesUp)).toBe('finished')
 
       expect([callsAtCrash, world.calls.length]).toEqual(calls)
       const key = world.calls[0]?.key
       for (const call of world.calls) expect(call).toMatchObject({ key, attempt: 1 })
       for (const database of layouts[layout].keys())
-        expect(await world.steps(database)).toMatchObject([{ kind: 'held' }, { kind: 'paying' }, { kind: 'sold', id: key }])
+        expect(await world.steps(database)).toMatchObject([
+          { kind: 'held' },
+          { kind: 'paying' },
+          { kind: givesUp ? 'unpaid' : 'sold', id: key },
+        ])
     })
   }
 })

@@ -1,7 +1,9 @@
 /**
  * An app whose follow-ups misbehave on request. With VERSION=old, the app lacks the commands `job.new-note` and
- * `job.new-call`. With FATAL_INPUT, the schema of a note with that name ends the process when the note is due.
+ * `job.new-call`. With FATAL_INPUT, the schema of a note with that name ends the process when the note is due. With
+ * ABORT_FILE, an aborted call writes the reason's code to that file.
  */
+import { writeFileSync } from 'node:fs'
 import { accept, command, defineApp, followUp, query } from 'headrace'
 import { z } from 'zod'
 import { callService, home, recordStep, steps } from './databases.mjs'
@@ -54,12 +56,14 @@ const countSteps = query('job.steps', {
 })
 
 /** Defines a command that calls the service. The input can name a fault before the call, and the response a fault after it. */
-const calling = (name, timeoutMs) =>
+const calling = (name, timeoutMs, concurrency) =>
   command(name, {
     ...job,
-    performOptions: { attempts: 1, timeoutMs },
+    performOptions: { attempts: 1, timeoutMs, concurrency },
     async perform(context) {
       process.emit('job.call')
+      const { ABORT_FILE } = process.env
+      if (ABORT_FILE) context.signal.addEventListener('abort', () => writeFileSync(ABORT_FILE, context.signal.reason.code))
       await faults[context.input.fault]?.()
       const { name: subject } = context.input
       const { fault } = await callService(context, subject, { queried: await context.query(countSteps, { name: `sent ${subject}` }) })
@@ -71,7 +75,7 @@ const calling = (name, timeoutMs) =>
     },
   })
 
-const internal = [noting('job.note'), calling('job.call', 120_000), calling('job.short-call', 2_000)]
+const internal = [noting('job.note'), calling('job.call', 120_000), calling('job.short-call', 2_000), calling('job.single-call', 2_000, 1)]
 if (process.env.VERSION !== 'old') internal.push(noting('job.new-note'), calling('job.new-call', 120_000))
 
 const send = command('job.send', {
@@ -86,4 +90,12 @@ const send = command('job.send', {
   },
 })
 
-export default defineApp({ name: 'jobs', home, commands: [send, ...internal], queries: [countSteps] })
+const partitions = Number(process.env.PARTITIONS ?? 1)
+
+export default defineApp({
+  name: 'jobs',
+  home,
+  commands: [send, ...internal],
+  queries: [countSteps],
+  ...(partitions > 1 && { partitions, partitionBy: 'tenant' }),
+})

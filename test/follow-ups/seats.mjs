@@ -1,5 +1,5 @@
 /** An app that holds a seat for a while, and sells it if the buyer pays in time. With CRON, a schedule also records its times. */
-import { accept, command, defineApp, followUp, reject, table } from 'headrace'
+import { accept, command, defineApp, followUp, giveUp, reject, table } from 'headrace'
 import { z } from 'zod'
 import { callService, home, recordStep, steps } from './databases.mjs'
 
@@ -48,7 +48,15 @@ export const pay = command('seat.pay', {
 const charge = command('seat.charge', {
   ...onSeat,
   performOptions: { retryBaseMs: 20, retryMaxMs: 200 },
-  perform: (context) => callService(context, context.input.hold),
+  async perform(context) {
+    const response = await callService(context, context.input.hold)
+    if (response.givesUp) throw giveUp('The card has expired.')
+    return response
+  },
+  onPerformFailed(context) {
+    changeSeat(context, 'free', 'unpaid')
+    return accept()
+  },
   run(context) {
     if (context.performed.paid) changeSeat(context, 'sold', 'sold')
     else changeSeat(context, 'free', 'declined')

@@ -11,7 +11,8 @@ const missing = layoutMissing('PostgreSQL')
 
 /** Starts the owner 'a' and the standby 'b'. */
 async function startTwo(environmentOfB = {}): Promise<{ readonly world: World; readonly a: Node; readonly b: Node }> {
-  const world = await World.create('jobs', 'PostgreSQL')
+  // A handover waits for a running call for most of this time.
+  const world = await World.create('jobs', 'PostgreSQL', { HEADRACE_STOP_TIMEOUT_MS: '3000' })
   const a = await world.startNode('a')
   const b = await world.startNode('b', environmentOfB)
   await poll(() => ownerName(b)).toBe('a')

@@ -55,10 +55,10 @@ export class World {
   readonly #app: string
   readonly #urls: readonly (string | null)[]
 
-  static async create(app: 'seats' | 'jobs', layout: Layout): Promise<World> {
+  static async create(app: 'seats' | 'jobs', layout: Layout, more: Environment = {}): Promise<World> {
     const urls = await Promise.all(layouts[layout].map(async (engine) => (engine === 'sqlite' ? null : newDatabase(engine))))
     const world = new World(fileURLToPath(new URL(`${app}.mjs`, import.meta.url)), urls)
-    const { environment } = world
+    const environment = Object.assign(world.environment, more)
     environment['DATABASES'] = JSON.stringify(urls)
     environment['SERVICE_URL'] = await world.#startService()
     if (urls.some((url) => url !== null)) {

@@ -342,6 +342,16 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
       file: 'test/follow-ups/crash-points.long.test.ts',
       name: 'run is applied once, and the service sees one id, when the process is killed > at perform.after-call, on one SQLite file',
     },
+    {
+      file: 'test/follow-ups/crash-points.long.test.ts',
+      name: 'run is applied once, and the service sees one id, when the process is killed > at perform.after-last-failure, on one SQLite file',
+    },
+  ],
+  'A node stops, drains or hands over during a call of `perform`.': [
+    {
+      file: 'test/follow-ups/stop.long.test.ts',
+      name: 'commands go on, and a running call is not repeated > when the owner stops',
+    },
   ],
   'A command cancels a follow-up just as it becomes due.': [
     {

@@ -169,7 +169,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a named follow-up loses its row when it is parked, and so counts as cancelled.
   'sent+follow-ups': [['owner/follow-ups/commit-plan.js', 'origin.name === undefined && failure === undefined', 'failure === undefined']],
   // Bug: a follow-up that is stored before the place up to which its lane has been read is never read.
-  'sent/behind+follow-ups': [['owner/follow-ups/due-queue.js', 'this.#after = { due, number: number - 1 };', ';']],
+  'sent/behind+follow-ups': [['owner/follow-ups/due-queue.js', 'this.after = { due, number: number - 1 };', ';']],
   // Bug: a follow-up that has become a command ignores a cancel by a later commit.
   'cancelled+follow-ups': [['owner/batch/attempt-state.js', 'followUps.isCancelled(command)', 'false']],
   // Bug: a follow-up ignores a cancel by an earlier command of its own batch.

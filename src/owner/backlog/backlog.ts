@@ -597,6 +597,11 @@ export class Backlog {
     this.#blockedKeys.block(key, 0)
   }
 
+  /** Leaves the parked commands of a key in home for `retryMaxMs`, unless `unblockKey` is called earlier. */
+  pauseKey(key: string): void {
+    this.#blockedKeys.block(key, Date.now() + this.#limits.retryMaxMs)
+  }
+
   /** Refuses all waiting callers and all future callers. Commands that are stored in home stay there. */
   close(error: HeadraceError): void {
     this.#blockedKeys.stop()

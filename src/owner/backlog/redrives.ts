@@ -133,9 +133,9 @@ export class Redrives {
         return shouldRedrive(deadLetter)
       })
       this.#backlog.admission.deadLettersRemoved(redriven.length)
-      for (const { position, key, known, blocked, rescheduled } of redriven) {
+      for (const { position, key, known, blocked, rescheduled, isParked = rescheduled === undefined } of redriven) {
         if (rescheduled !== undefined) this.#followUps.rescheduled(rescheduled)
-        else if (known === undefined) {
+        if (known === undefined && isParked) {
           this.#backlog.deadLetterRedriven(key, bytes.get(position) ?? 0)
           this.#recorder.recordRedrive(position)
         }

@@ -93,6 +93,8 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
   const doomed: RetryDecision[] = []
   for (const command of commands) {
     const error = crashLimitError(command)
+    // A failed follow-up waits behind a blocked key like any command, and a cancelled one is rejected in its turn.
+    if (command.entry.followUp !== undefined && error === null && (mustWait(command) || context.followUps.isCancelled(command))) continue
     const retryDecision = decideUnapplicable(command) ?? (error === null ? null : decideRetry(command, error, context.limits))
     if (retryDecision !== null) doomed.push(retryDecision)
   }

@@ -25,7 +25,7 @@ import type { TableKnowledge } from '../live/table-knowledge.ts'
 import type { WriteRecorder } from '../live/write-recorder.ts'
 import { addInvalidatedKeys } from './invalidated-keys.ts'
 import { InputSnapshot } from './input-snapshots.ts'
-import type { RetryDecision } from '../failures/retry-policy.ts'
+import { type RetryDecision, unwantedRejectionError } from '../failures/retry-policy.ts'
 import type { LockContention } from '../failures/lock-contention.ts'
 import { callerId, outcomeOf } from '../outcome.ts'
 import { Reruns } from '../tables/doubts.ts'
@@ -217,7 +217,8 @@ export function submittedOf({ entry }: Command, { value, caller }: ValidatedInpu
   const { id, key, tenant, position, acceptedAt, followUp } = entry
   const submitted = { input: value, id: callerId(id), key, tenant, caller, position, acceptedAt }
   if (followUp === undefined) return submitted
-  const { dueAt, performed } = followUp
+  const { dueAt, performed, performError } = followUp
+  if (performError !== undefined) return Object.assign(submitted, { dueAt, error: { ...performError } })
   return Object.assign(submitted, { dueAt, performed: performed === undefined ? undefined : (JSON.parse(performed) as unknown) })
 }
 
@@ -259,7 +260,7 @@ export function recordFailure({ results, waitingKeys }: AttemptState, retryDecis
 
 /**
  * Records the outcome, the invalidated cache keys, the events and the follow-ups of a command that its handler has
- * accepted or rejected. Throws 'result-invalid', 'cache-key-invalid', or an error of `SentMessages.add`.
+ * accepted or rejected. Throws 'result-invalid', 'follow-up-rejected', 'cache-key-invalid', or an error of `SentMessages.add`.
  */
 export function recordDecision(
   { results, limits, liveWrites }: AttemptState,
@@ -267,6 +268,8 @@ export function recordDecision(
   submitted: Submitted<unknown>,
   decision: Decision,
 ): void {
+  const unwanted = decision.accepted ? null : unwantedRejectionError(command, decision)
+  if (unwanted !== null) throw unwanted
   results.outcomes.set(command, outcomeOf(command.entry, decision, limits.resultBytesMax))
   if (!decision.accepted) return
   if (command.definition !== null) liveWrites?.recordCommand(command.definition)

@@ -310,12 +310,12 @@ function effectsOf(
   { ready, keyBlocked, toPostpone, failed }: BatchPlan,
   { results, parked, retryDecisions }: AttemptResults,
 ): BatchEffects {
-  const stored = new Map(parked.map(({ command, entry }) => [command, entry]))
-  for (const { command, entry, deadLetter } of retryDecisions) if (deadLetter !== null) stored.set(command, entry)
+  const dead = retryDecisions.filter(({ deadLetter }) => deadLetter !== null)
+  const stored = new Set([...parked, ...dead].map(({ command }) => command))
   const finished: Entry[] = []
   for (const commands of [ready, keyBlocked, toPostpone, failed.map(({ command }) => command)])
     for (const command of commands) if (command.entry.followUp !== undefined && !stored.has(command)) finished.push(command.entry)
-  return { sends: results.sent.sends(), finished, stored: [...stored.values()] }
+  return { sends: results.sent.sends(), finished, parked: parked.map(({ entry }) => entry), dead: dead.map(({ entry }) => entry) }
 }
 
 function recordOf(

@@ -21,7 +21,7 @@ import { isRefusedStatement, type Violation } from '../../databases/failure-cont
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
-import { toDeadLetter, type RetryDecision } from './retry-policy.ts'
+import { toDeadLetter, type RetryDecision, unwantedRejectionError } from './retry-policy.ts'
 import { outcomeOf } from '../outcome.ts'
 import { refusedTrialOf } from '../tables/doubts.ts'
 import { namesTime, repeatedTimes } from '../tables/repeated-times.ts'
@@ -169,6 +169,8 @@ export class ConstraintViolations {
     }
     const decide = (): RetryDecision => {
       if (code === undefined) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, withRemedy(command, violation))
+      const unwanted = unwantedRejectionError(command, reject(code))
+      if (unwanted !== null) return toDeadLetter(command, { ...entry, attempts: entry.attempts + 1 }, unwanted)
       const outcome = outcomeOf(entry, reject(code), Number.POSITIVE_INFINITY)
       return { command, entry, blocks: false, retryAt: null, outcome, deadLetter: null }
     }

@@ -2,6 +2,7 @@
  * Decides what happens to a command that failed when it ran alone. The command is either retried after a delay or
  * becomes a dead letter. After a dead letter, its key either continues with the next command or is blocked.
  */
+import type { Rejected } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
 import {
   exceedsEngineLimit,
@@ -45,6 +46,7 @@ const permanentCodes: readonly ErrorCode[] = [
   'decide-invalid',
   'result-invalid',
   'follow-up-invalid',
+  'follow-up-rejected',
   'send-too-large',
   'cache-key-invalid',
   'statement-refused',
@@ -178,6 +180,12 @@ export function toDeadLetter(command: Command, entry: Entry, error: unknown, may
   const { suspect: _, ...fields } = entry
   const deadLetter = { ...fields, code, message, diedAt: Date.now(), blocks }
   return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), deadLetter, error }
+}
+
+/** Returns the error with which a rejected follow-up becomes a dead letter, or null if the rejection stands. */
+export function unwantedRejectionError({ entry, definition }: Command, { code, detail }: Rejected<string>): HeadraceError | null {
+  if (entry.followUp === undefined || definition?.options.onRejected !== 'dead-letter') return null
+  return new HeadraceError('follow-up-rejected', `The follow-up was rejected with ${code}${detail === undefined ? '.' : `: ${detail}`}`)
 }
 
 /**

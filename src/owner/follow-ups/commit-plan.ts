@@ -5,8 +5,9 @@
 import type { Entry } from '../../home/contract.ts'
 import { applyLane, type FollowUpChanges, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import { callerId } from '../outcome.ts'
-import type { DueFollowUp } from './due-queue.ts'
+import { type DueFollowUp, substituteKeyOf } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
+import { isForPlaceholder } from './placeholders.ts'
 import type { NewFollowUp, Sends } from './send.ts'
 
 export class CommitPlan {
@@ -14,6 +15,8 @@ export class CommitPlan {
   readonly waiting = new Map<number, DueFollowUp>()
   /** The rows that the commit stores with the start of a call of `perform`. */
   readonly started: DueFollowUp[] = []
+  /** The rows that the commit stores without a due time, because home stores their commands. */
+  readonly accepted: StoredFollowUp[] = []
   schedules: string | undefined
   positions: string | undefined
   allowsPerform = false
@@ -21,7 +24,6 @@ export class CommitPlan {
   readonly #nextNumber: () => number
   readonly #now: number
   readonly #deleted: number[] = []
-  readonly #accepted: StoredFollowUp[] = []
   /** The names whose earlier follow-ups the commit removes, each with the number of the new follow-up under that name, if any. */
   readonly #names = new Map<string, number | null>()
 
@@ -34,7 +36,7 @@ export class CommitPlan {
   /** The changes for home, or undefined if there are none. */
   get changes(): FollowUpChanges | undefined {
     const { schedules, positions, allowsPerform } = this
-    const insert = [...[...this.waiting.values(), ...this.started].map(({ row }) => row), ...this.#accepted]
+    const insert = [...[...this.waiting.values(), ...this.started].map(({ row }) => row), ...this.accepted]
     if (this.#deleted.length + this.#names.size + insert.length === 0 && (schedules ?? positions) === undefined && !allowsPerform)
       return undefined
     return { deleteNumbers: this.#deleted, deleteNames: [...this.#names.keys()], insert, schedules, positions, allowsPerform }
@@ -75,26 +77,29 @@ export class CommitPlan {
 
   /**
    * Records that home stores a command, as a waiting command or as a dead letter. The row of a named follow-up stays,
-   * so that it can still be cancelled. The row of a failed follow-up stays, so that a redrive can make it due again.
+   * so that it can still be cancelled. If the follow-up is a dead letter and has not run, a redrive needs a row to make due.
    */
-  accept(entry: Entry): void {
+  accept(entry: Entry, isDeadLetter = false): void {
     const { followUp } = entry
     if (followUp === undefined) return
-    const { failure, ...origin } = followUp
+    const origin = { ...followUp, failure: undefined }
+    const failure = isDeadLetter ? followUp.failure : undefined
     const stage = this.#loaded.stageOf(origin.number)
     const isCancelled = origin.name !== undefined && (stage === undefined || this.removes(origin))
-    if (isCancelled || stage === 'accepted') return
+    if (isCancelled || (stage === 'accepted' && failure === undefined)) return
     if (stage !== undefined) this.#deleted.push(origin.number)
     if (origin.name === undefined && failure === undefined) return
-    const { command, tenant, caller, input, traceparent } = entry
-    this.#accepted.push({
+    const { command, key, tenant, caller, input, traceparent } = entry
+    this.accepted.push({
       ...origin,
       links: 0,
-      // The service may have acted, so the follow-up must not become cancellable through a redrive.
-      progress: failure !== undefined && entry.attempts > 0 ? { retriedMs: 0, attempts: 0, starts: 0 } : undefined,
+      // A redrive must not let an operator cancel the follow-up if the service may have acted, or if a placeholder waits for it.
+      progress:
+        failure !== undefined && (entry.attempts > 0 || origin.keepsPlace === true) ? { retriedMs: 0, attempts: 0, starts: 0 } : undefined,
       lane: applyLane,
       due: null,
       command,
+      key: key === substituteKeyOf(origin) ? undefined : key,
       tenant,
       id: callerId(entry.id),
       caller,
@@ -107,8 +112,12 @@ export class CommitPlan {
   replaceChanging(): void {
     for (const [before, { row, checked, isRenumbered }] of this.#loaded.changing) {
       if (this.removes(row)) continue
-      const number = isRenumbered ? this.#nextNumber() : before
       this.#deleted.push(before)
+      if (isForPlaceholder(row)) {
+        this.accepted.push({ ...row, due: null })
+        continue
+      }
+      const number = isRenumbered ? this.#nextNumber() : before
       this.waiting.set(number, { row: { ...row, number, storedAt: this.#now }, checked })
     }
   }
@@ -123,7 +132,7 @@ export class CommitPlan {
     const loaded = this.#loaded
     for (const number of this.#deleted) loaded.forget(number)
     for (const name of this.#names.keys()) loaded.forgetName(name)
-    for (const row of this.#accepted) loaded.setStage(row, 'accepted')
+    for (const row of this.accepted) loaded.setStage(row, 'accepted')
     for (const { row } of this.started) loaded.setStage(row, 'performing')
     for (const item of this.waiting.values()) loaded.stored(item)
   }

@@ -9,8 +9,8 @@ export interface BatchEffects {
   /** What the accepted commands send and cancel, in the order in which the commands ran. */
   readonly sends: Iterable<Sends>
   readonly finished: readonly Entry[]
-  /** The commands that the commit parks, or turns into dead letters. */
-  readonly stored: readonly Entry[]
+  readonly parked: readonly Entry[]
+  readonly dead: readonly Entry[]
 }
 
 export interface PreparedChanges {

@@ -1,9 +1,6 @@
 /**
  * Reads the due follow-ups of a lane from home, in order, and holds a bounded number of them in memory.
  *
- * Each lane has two queues: one for follow-ups without a delay, and one for follow-ups with a due time. So a million
- * timers do not delay the next step of a flow, and the order of the former does not depend on the clock.
- *
  * A queue remembers the place up to which it has read. Rows stay in home until they are applied, and that place keeps
  * the queue from reading them again, or from scanning the index entries of deleted rows.
  */
@@ -12,7 +9,7 @@ import type { ValidatedCommand } from '../admission/validate.ts'
 
 /** The limits of one read. A queue reads again when less than half a page is left, so it holds at most 1.5 pages. */
 export const pageRowsMax = 1_024
-const pageBytesMax = 4 * 1024 ** 2
+export const pageBytesMax = 4 * 1024 ** 2
 /** Counting due rows scans them, so the count for metrics stops at this number. */
 const countMax = 100_000
 
@@ -23,27 +20,27 @@ export interface DueFollowUp {
   readonly checked: ValidatedCommand | null
 }
 
-/** A failed follow-up must not wait behind other commands or hold them up, so it gets a key of its own. */
-export function keyOfFollowUp({ row, checked }: DueFollowUp): string {
-  return (row.failure === undefined ? (checked?.key ?? row.key) : undefined) ?? `follow-up ${row.number}`
-}
+/** A follow-up that has never passed validation has no key, so it gets a key of its own. */
+export const keyOfFollowUp = ({ row, checked }: DueFollowUp): string => checked?.key ?? row.key ?? substituteKeyOf(row)
+
+export const substituteKeyOf = ({ number }: Pick<StoredFollowUp, 'number'>): string => `follow-up ${number}`
 
 /** Returns the size that a follow-up counts toward limits in bytes. */
 export const sizeOf = ({ input, caller, performed = '' }: StoredFollowUp): number => input.length + caller.length + performed.length
 
 export class DueQueue {
-  readonly #lane: string
+  protected readonly lane: string
+  protected bytes = 0
+  protected after: LanePlace
   readonly #isTimed: boolean
   readonly #items = new Map<number, DueFollowUp>()
-  #bytes = 0
-  #after: LanePlace
   /** No row that is still to be read is due before this time. */
   #nextDue = Number.POSITIVE_INFINITY
 
   constructor(lane: string, isTimed: boolean) {
-    this.#lane = lane
+    this.lane = lane
     this.#isTimed = isTimed
-    this.#after = this.#start
+    this.after = this.#start
   }
 
   get #start(): LanePlace {
@@ -58,101 +55,75 @@ export class DueQueue {
     return this.#nextDue
   }
 
-  /** True if the queue holds all of its rows in memory. */
+  /** True if the queue has read to the end of its lane. */
   get isCaughtUp(): boolean {
     return this.#nextDue === Number.POSITIVE_INFINITY
   }
 
-  values(): IterableIterator<DueFollowUp> {
+  values(_isWanted?: (tenant: string) => boolean): IteratorObject<DueFollowUp> {
     return this.#items.values()
   }
 
   needsRead(now: number): boolean {
-    return this.#nextDue <= now && this.#items.size * 2 < pageRowsMax && this.#bytes * 2 < pageBytesMax
+    return this.#nextDue <= now && this.#items.size * 2 < pageRowsMax && this.bytes * 2 < pageBytesMax
   }
 
-  /** Returns the next due rows. No commit may change the follow-ups during the call. */
-  async read(store: FollowUpStore, now: number): Promise<readonly StoredFollowUp[]> {
+  /** Returns the next due rows that pass `isNew`. No commit may change the follow-ups during the call. */
+  async read(store: FollowUpStore, now: number, isNew: (row: StoredFollowUp) => boolean): Promise<readonly StoredFollowUp[]> {
     const { rows, isFull, nextDue } = await store.due({ ...this.#range(now), limit: pageRowsMax, bytesMax: pageBytesMax })
     const last = rows.at(-1)
-    if (last !== undefined) this.#after = { due: last.due as number, number: last.number }
-    this.#nextDue = isFull ? this.#after.due : ((this.#isTimed ? nextDue : null) ?? Number.POSITIVE_INFINITY)
-    return rows
+    if (last !== undefined) this.after = { due: last.due as number, number: last.number }
+    this.#nextDue = isFull ? this.after.due : ((this.#isTimed ? nextDue : null) ?? Number.POSITIVE_INFINITY)
+    return rows.filter(isNew)
+  }
+
+  hasUnread(now: number): boolean {
+    return this.#nextDue <= now
   }
 
   /** Counts the due rows that have not been read yet. */
-  async countUnread(store: FollowUpStore, now: number): Promise<number> {
-    return this.#nextDue <= now ? store.countDue({ ...this.#range(now), limit: countMax }) : 0
+  async countUnread(store: FollowUpStore, now: number, after = this.after): Promise<number> {
+    return this.hasUnread(now) ? store.countDue({ ...this.#range(now), after, limit: countMax }) : 0
   }
 
   #range(now: number): Pick<DuePage, 'lane' | 'after' | 'until'> {
-    return { lane: this.#lane, after: this.#after, until: this.#isTimed ? now : 0 }
+    return { lane: this.lane, after: this.after, until: this.#isTimed ? now : 0 }
   }
 
   /** Makes the next read start at the beginning of the lane. */
   rewind(): void {
-    this.#after = this.#start
-    this.#nextDue = this.#after.due
+    this.after = this.#start
+    this.#nextDue = this.after.due
   }
 
   /** Records that a commit has stored a row, so that a later read finds it. */
-  expect({ due, number }: LanePlace): void {
-    const after = this.#after
-    if (due < after.due || (due === after.due && number <= after.number)) this.#after = { due, number: number - 1 }
+  expect({ due, number }: LanePlace, _tenant?: string): void {
+    const after = this.after
+    if (due < after.due || (due === after.due && number <= after.number)) this.after = { due, number: number - 1 }
     this.#nextDue = Math.min(this.#nextDue, due)
   }
 
   /** Returns true if a row that a commit has just stored may be added without being read. */
   hasPlaceFor({ number }: StoredFollowUp): boolean {
-    return !this.#isTimed && this.isCaughtUp && number > this.#after.number && this.size < pageRowsMax && this.#bytes < pageBytesMax
+    return this.isNext(number) && this.size < pageRowsMax && this.bytes < pageBytesMax
+  }
+
+  /** Returns true if no unread row comes before a row without a delay that has this number. */
+  protected isNext(number: number): boolean {
+    return !this.#isTimed && this.isCaughtUp && number > this.after.number
   }
 
   add(item: DueFollowUp): void {
     const { number } = item.row
     this.#items.set(number, item)
-    this.#bytes += sizeOf(item.row)
-    if (!this.#isTimed && this.isCaughtUp && number > this.#after.number) this.#after = { due: 0, number }
+    this.bytes += sizeOf(item.row)
+    if (this.isNext(number)) this.after = { due: 0, number }
   }
 
-  delete(number: number): void {
+  delete(number: number): DueFollowUp | undefined {
     const item = this.#items.get(number)
-    if (item !== undefined) this.#bytes -= sizeOf(item.row)
+    if (item !== undefined) this.bytes -= sizeOf(item.row)
     this.#items.delete(number)
-  }
-}
-
-export class Lane {
-  readonly immediate: DueQueue
-  readonly timed: DueQueue
-  readonly queues: readonly DueQueue[]
-  #turn = 0
-
-  constructor(name: string) {
-    this.immediate = new DueQueue(name, false)
-    this.timed = new DueQueue(name, true)
-    this.queues = [this.immediate, this.timed]
-  }
-
-  get size(): number {
-    return this.immediate.size + this.timed.size
-  }
-
-  queueOf({ due }: Pick<StoredFollowUp, 'due'>): DueQueue {
-    return due === 0 ? this.immediate : this.timed
-  }
-
-  /** Yields the follow-ups in memory, taking turns between the two queues, so that neither can starve the other. */
-  *[Symbol.iterator](): Generator<DueFollowUp> {
-    const sources = this.queues.filter(({ size }) => size > 0).map((queue) => queue.values())
-    while (sources.length > 0) {
-      const index = this.#turn % sources.length
-      const next = (sources[index] as Iterator<DueFollowUp, undefined>).next()
-      if (next.done === true) sources.splice(index, 1)
-      else {
-        yield next.value
-        // A caller that stops here has not used this follow-up, so its queue keeps the turn.
-        this.#turn += 1
-      }
-    }
+    return item
   }
 }

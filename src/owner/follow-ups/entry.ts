@@ -1,7 +1,7 @@
 /** Converts a due follow-up to a command, and finds the commands that must fail because of how they were sent. */
-import { isInternal } from '../../app/command.ts'
+import { type AnyCommand, isInternal } from '../../app/command.ts'
 import type { Entry } from '../../home/contract.ts'
-import type { FollowUpFailure } from '../../home/follow-up-contract.ts'
+import type { FollowUpFailure, FollowUpOrigin, StoredFollowUp } from '../../home/follow-up-contract.ts'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
@@ -10,9 +10,10 @@ import { type RetryDecision, toDeadLetter } from '../failures/retry-policy.ts'
 import { scopedId } from '../outcome.ts'
 import { type DueFollowUp, keyOfFollowUp } from './due-queue.ts'
 
-export function entryOfFollowUp(item: DueFollowUp, position: number, acceptedAt: number): Entry {
+export function entryOfFollowUp(item: DueFollowUp, definition: AnyCommand | undefined, position: number, acceptedAt: number): Entry {
   const { row, checked } = item
-  const { number, name, cause, dueAt, links, performed, failure, command, tenant, caller, input, traceparent } = row
+  const { number, command, tenant, caller, input, traceparent } = row
+  const { attempts, followUp } = stateOf(row, definition)
   return {
     position,
     key: keyOfFollowUp(item),
@@ -24,10 +25,21 @@ export function entryOfFollowUp(item: DueFollowUp, position: number, acceptedAt:
     input,
     digest: checked?.digest ?? digestOfJson(JSON.parse(input)),
     acceptedAt,
-    attempts: failure === undefined ? 0 : (row.progress?.attempts ?? 0),
+    attempts,
     kills: 0,
     suspect: false,
     traceparent,
+    followUp,
+  }
+}
+
+/** Returns what a row passes on to its command. If `onPerformFailed` can take the row's failure, the command has not failed. */
+export function stateOf(row: StoredFollowUp, definition: AnyCommand | undefined): Pick<Entry, 'attempts' | 'followUp'> {
+  const { number, name, cause, dueAt, links, performed, failure, performError, progress } = row
+  if (performError !== undefined && definition?.handlesPerformFailure === true)
+    return { attempts: 0, followUp: { number, name, cause, dueAt, links, performError } }
+  return {
+    attempts: failure === undefined ? 0 : (progress?.attempts ?? 0),
     followUp: { number, name, cause, dueAt, links, performed, failure },
   }
 }
@@ -41,14 +53,21 @@ export function decideUnapplicable(command: Command): RetryDecision | null {
     const error = new HeadraceError('command-unknown', `A caller has sent '${entry.command}', which only the app itself may send.`)
     return toDeadLetter(command, entry, error, false)
   }
-  const lacksResult = definition?.perform !== undefined && followUp.performed === undefined
-  const failure = followUp.failure ?? (lacksResult ? unperformedFailure(entry) : null)
+  const failure = followUp.failure ?? (definition === null ? null : missingResultFailure(entry, followUp, definition))
   if (failure === null) return null
   const error = new HeadraceError((failure.code in errorTable ? failure.code : 'perform-failed') as ErrorCode, failure.message)
-  return toDeadLetter(command, { ...entry, followUp: { ...followUp, failure } }, error, false)
+  const keepsPlace = definition?.options.onDeadLetter === 'block' || undefined
+  const attempts = followUp.performError?.attempts ?? entry.attempts
+  return toDeadLetter(command, { ...entry, attempts, followUp: { ...followUp, failure, performError: undefined, keepsPlace } }, error)
 }
 
-const unperformedFailure = ({ command }: Entry): FollowUpFailure => ({
-  code: 'perform-failed',
-  message: `Command '${command}' had no perform when it was accepted. A redrive calls perform.`,
-})
+/** Another version of the app may have accepted the command, with other handlers. */
+function missingResultFailure(
+  { command }: Entry,
+  { performed, performError }: FollowUpOrigin,
+  definition: AnyCommand,
+): FollowUpFailure | null {
+  if (performError !== undefined) return definition.handlesPerformFailure === true ? null : performError
+  if (definition.perform === undefined || performed !== undefined) return null
+  return { code: 'perform-failed', message: `Command '${command}' had no perform when it was accepted. A redrive calls perform.` }
+}

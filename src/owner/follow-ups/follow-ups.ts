@@ -30,14 +30,13 @@ import { entryOfFollowUp } from './entry.ts'
 import { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { FollowUpLoader } from './loader.ts'
 import { Performs } from './performs.ts'
+import { Placeholders } from './placeholders.ts'
 import { AppSchedules } from './schedules.ts'
 
 /** The wall clock can jump, so a wait for a due time checks the clock at least this often, in milliseconds. */
 const clockPollMs = 1_000
 /** How long the follow-ups wait after home has failed, or while a limit is reached, in milliseconds. */
 const pauseMs = 200
-/** How long a stop waits for running calls of `perform`, in milliseconds. No node applies commands during this time. */
-const performGraceMs = 500
 /** While callers are active, a batch gets this many follow-ups for each waiting command, and at least `shareMin`. */
 const sharePerCommand = 1.5
 const shareMin = 64
@@ -62,6 +61,7 @@ const noSummary: FollowUpSummary = { groups: [], accepted: [], schedules: null, 
 export class FollowUps implements BatchFollowUps {
   readonly loaded = new LoadedFollowUps()
   readonly performs: Performs
+  readonly placeholders: Placeholders
   readonly schedules: AppSchedules
   readonly now: () => number
   /** Null if the app has no partitions. */
@@ -102,6 +102,7 @@ export class FollowUps implements BatchFollowUps {
     const common = { commands, loaded, lifetime: this.#lifetime, wake: () => backlog.wake() }
     this.crossPartition = partition && deliver ? new CrossPartition({ ...common, partition, deliver }, positions, this.#startedAt) : null
     this.#loader = new FollowUpLoader({ definition, home, backlog, loaded, now: this.now, watch: dependencies.watch?.queue })
+    this.placeholders = new Placeholders(commands, home.followUps, backlog)
     this.performs = new Performs({
       definition,
       loaded,
@@ -109,7 +110,7 @@ export class FollowUps implements BatchFollowUps {
       ask,
       now: this.now,
       admission: backlog.admission,
-      onEnd: () => backlog.wake(),
+      wake: () => backlog.wake(),
     })
     this.performs.isPaused = location === 'copy' && this.performs.isUsed
     this.#mustRecordLocation = location === 'unknown' && this.performs.isUsed
@@ -139,7 +140,12 @@ export class FollowUps implements BatchFollowUps {
 
   /** Returns the first time after `now` at which a follow-up or a schedule may become due. */
   nextDueAt(now: number): number {
-    const times = [this.schedules.nextAt(now), this.#loader.revisitAt, ...this.loaded.queues.map(({ nextDue }) => nextDue)]
+    const times = [
+      this.schedules.nextAt(now),
+      this.#loader.revisitAt,
+      ...this.performs.nextStartTimes,
+      ...this.loaded.queues.map(({ nextDue }) => nextDue),
+    ]
     return Math.min(...times.filter((time) => time > now))
   }
 
@@ -159,7 +165,7 @@ export class FollowUps implements BatchFollowUps {
 
   #needsCommit(now: number): boolean {
     if (this.crossPartition?.needsCommit === true) return true
-    return this.loaded.changing.size > 0 || this.#mustRecordLocation || this.performs.canStart || this.schedules.nextAt(now) <= now
+    return this.loaded.changing.size > 0 || this.#mustRecordLocation || this.performs.canStart(now) || this.schedules.nextAt(now) <= now
   }
 
   /** Starts an iteration of the loop. The caller must hold the batch lock. */
@@ -173,7 +179,7 @@ export class FollowUps implements BatchFollowUps {
     let commandsLeft = this.#share()
     let bytes = 0
     const acceptedAt = this.now()
-    for (const item of this.loaded.lane(applyLane)) {
+    for (const item of this.loaded.lane(applyLane).values()) {
       const { row, checked } = item
       if (commandsLeft === 0 || (bytes > 0 && bytes + sizeOf(row) > definition.options.batchBytesMax / 2)) return
       if (this.#loader.postponeIfRefused(item)) continue
@@ -182,7 +188,11 @@ export class FollowUps implements BatchFollowUps {
       this.loaded.setStage(row, 'backlog')
       // This follow-up may be what crashed the previous owner. The next crash identifies a command only if home stores it.
       const mustPersist = home.interrupted && row.number < home.firstPosition && (row.due as number) <= this.#startedAt
-      backlog.addFollowUp((position) => entryOfFollowUp(item, position, acceptedAt), checked, mustPersist)
+      backlog.addFollowUp(
+        (position) => entryOfFollowUp(item, definition.commands.get(row.command), position, acceptedAt),
+        checked,
+        mustPersist,
+      )
     }
   }
 
@@ -211,12 +221,13 @@ export class FollowUps implements BatchFollowUps {
     return changes === undefined ? null : { changes, committed: () => this.#committed(plan) }
   }
 
-  prepare({ sends, finished, stored }: BatchEffects): PreparedChanges | null {
+  prepare({ sends, finished, parked, dead }: BatchEffects): PreparedChanges | null {
     const plan = this.#newPlan()
     for (const each of sends) plan.send(each)
     const schedulesCommitted = this.#lifetime.isClosed ? null : this.schedules.plan(plan, this.now())
     for (const entry of finished) plan.finish(entry)
-    for (const entry of stored) plan.accept(entry)
+    for (const entry of parked) plan.accept(entry)
+    for (const entry of dead) plan.accept(entry, true)
     plan.replaceChanging()
     const exchangeCommitted = this.crossPartition?.plan(plan)
     this.performs.plan(plan)
@@ -225,11 +236,13 @@ export class FollowUps implements BatchFollowUps {
     if (changes === undefined) return null
     const committed: PreparedChanges['committed'] = () => {
       if (changes.insert.some(({ performed, due }) => performed !== undefined && due === 0)) crashPoint('perform.after-result')
+      if (changes.insert.some(({ performError }) => performError !== undefined)) crashPoint('perform.after-last-failure')
       this.#hasCommitted = true
       this.#mustRecordLocation = false
       schedulesCommitted?.()
       this.#committed(plan)
       this.performs.started(plan.started)
+      this.placeholders.resume(plan.accepted)
       exchangeCommitted?.()
       this.crossPartition?.send()
     }
@@ -257,7 +270,7 @@ export class FollowUps implements BatchFollowUps {
   flush(): Promise<void> {
     const { home, backlog } = this.#dependencies
     return this.#pauseOnOutage(async () => {
-      const prepared = this.prepare({ sends: [], finished: [], stored: [] })
+      const prepared = this.prepare({ sends: [], finished: [], parked: [], dead: [] })
       if (prepared === null) return
       await home.followUps.change(prepared.changes, backlog.position)
       prepared.committed()
@@ -293,11 +306,9 @@ export class FollowUps implements BatchFollowUps {
     }
   }
 
-  /** Admits no more follow-ups. Unless `isFailed`, gives the running calls of `perform` a moment, so that their results are stored. */
-  stop(isFailed: boolean): Promise<void> {
+  /** Admits no more follow-ups. The ends of calls are still stored. */
+  stop(): void {
     this.#lifetime.end()
-    const graceMs = Math.min(performGraceMs, this.#dependencies.definition.options.stopTimeoutMs / 2)
-    return this.performs.stop(isFailed || !this.performs.isRunning ? 0 : graceMs)
   }
 
   #warn(message: string): void {

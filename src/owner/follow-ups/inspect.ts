@@ -186,7 +186,7 @@ export class FollowUpInspection {
       // An unread follow-up without a delay has no known time, and a next due time of 1 only marks the start of a lane.
       return first === undefined ? (queue.nextDue > 1 ? queue.nextDue : now) : first.row.due || (first.row.storedAt ?? now)
     })
-    const hasUnread = queues.some(({ nextDue }) => nextDue <= now)
+    const hasUnread = queues.some((queue) => queue.hasUnread(now))
     return {
       stored: home.followUps.count(),
       due: queues.reduce((sum, { size }) => sum + size, hasUnread ? this.#unreadDue : 0),
@@ -204,7 +204,9 @@ export class FollowUpInspection {
     const { followUps, backlog } = this.#dependencies
     if (backlog.callers.closed !== null) throw backlog.callers.closed
     if (followUps.hasWork()) backlog.wake()
-    const isRetrying = [...backlog.blocked()].some(({ retryAt, parked }) => retryAt !== null && parked > 0)
+    const isRetrying = [...backlog.blocked()].some(
+      ({ key, retryAt, parked }) => retryAt !== null && parked > 0 && !followUps.placeholders.waitingKeys.has(key),
+    )
     return !backlog.isIdle || followUps.performs.isRunning || isRetrying ? null : followUps.nextDueAt(followUps.now())
   }
 

@@ -10,8 +10,9 @@
  * follow-up for another partition is 'forwarding' from the time at which it leaves its queue until its row is deleted.
  */
 import { applyLane, type FollowUpFailure, type StoredFollowUp } from '../../home/follow-up-contract.ts'
-import { type DueFollowUp, type DueQueue, Lane } from './due-queue.ts'
+import type { DueFollowUp, DueQueue } from './due-queue.ts'
 import { FailingPerforms } from './failing-performs.ts'
+import { Lane } from './lane.ts'
 
 export type Stage = 'queued' | 'changing' | 'performing' | 'forwarding' | 'backlog' | 'accepted'
 
@@ -61,6 +62,11 @@ export class LoadedFollowUps {
     this.replace({ row: { ...row, lane: applyLane, due: 0, failure }, checked: null, isRenumbered: true })
   }
 
+  /** Like `fail`, but the command's `onPerformFailed` runs in place of the dead letter, if the app defines it. */
+  endAttempts(row: StoredFollowUp, failure: FollowUpFailure): void {
+    this.fail({ ...row, performError: { ...failure, attempts: row.progress?.attempts ?? 0 } }, failure)
+  }
+
   replace(replacement: Replacement): void {
     this.#move(replacement.row, 'changing', null)
     this.changing.set(replacement.row.number, replacement)
@@ -75,7 +81,7 @@ export class LoadedFollowUps {
     const { row } = item
     const queue = this.lane(row.lane).queueOf(row)
     if (item.checked !== null && queue.hasPlaceFor(row)) this.enqueue(item)
-    else queue.expect({ due: row.due as number, number: row.number })
+    else queue.expect({ due: row.due as number, number: row.number }, row.tenant)
   }
 
   forget(number: number): void {
@@ -90,7 +96,7 @@ export class LoadedFollowUps {
   /** Drops the queued follow-ups, so that all rows in home are read again, in their order. */
   rewind(): void {
     for (const queue of this.queues) {
-      for (const { row } of queue.values()) this.forget(row.number)
+      for (const { row } of [...queue.values()]) this.forget(row.number)
       queue.rewind()
     }
   }

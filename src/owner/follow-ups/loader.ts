@@ -20,6 +20,7 @@ import { messageHashOf, type QueueWatch } from '../command-queue/poison-messages
 import { failureOf, unknownMsMax } from '../failures/retry-policy.ts'
 import { type DueFollowUp, keyOfFollowUp, pageRowsMax } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
+import { isForPlaceholder } from './placeholders.ts'
 import { isRefusal, laneOf } from './send.ts'
 
 /** The bounds of the delay after which postponed follow-ups are read again, in milliseconds. The delay doubles each time. */
@@ -72,14 +73,14 @@ export class FollowUpLoader {
   async read(now: number): Promise<void> {
     const { loaded, home } = this.#dependencies
     if (this.#needsRevisit(now)) this.#revisit(now)
+    const isNew = ({ number }: StoredFollowUp): boolean => loaded.stageOf(number) === undefined
     const reads = loaded.queues
       .filter((queue) => queue.needsRead(now))
-      .map(async (queue) => this.#load(await queue.read(home.followUps, now)))
+      .map(async (queue) => this.#load(await queue.read(home.followUps, now, isNew)))
     for (const read of await Promise.allSettled(reads)) if (read.status === 'rejected') throw read.reason
   }
 
-  async #load(page: readonly StoredFollowUp[]): Promise<void> {
-    const rows = page.filter(({ number }) => this.#dependencies.loaded.stageOf(number) === undefined)
+  async #load(rows: readonly StoredFollowUp[]): Promise<void> {
     const validations = rows.map((row) => this.#validate(row))
     for (const [index, row] of rows.entries()) {
       const validation = validations[index] as Validation | Promise<Validation>
@@ -114,7 +115,7 @@ export class FollowUpLoader {
     const { definition, loaded } = this.#dependencies
     const command = definition.commands.get(row.command)
     const lane = command === undefined || row.failure !== undefined || isOutgoingLane(row.lane) ? row.lane : laneOf(command, row.performed)
-    if (lane === row.lane) loaded.enqueue({ row, checked })
+    if (lane === row.lane && !isForPlaceholder(row)) loaded.enqueue({ row, checked })
     else loaded.replace({ row: { ...row, lane }, checked, isRenumbered: false })
   }
 

@@ -4,6 +4,7 @@ import type { AnyCommand } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
 import { serializeInput } from '../../app/input-json.ts'
 import { type Perform, type PerformContext, performLimitsOf } from '../../app/perform.ts'
+import { nextAttemptOf } from '../../app/perform-retry.ts'
 import { handlerTimeoutError } from '../../app/user-code-timeout.ts'
 import type { PerformCall, PerformEnd, PerformHost } from '../../link/perform-contract.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
@@ -47,6 +48,7 @@ export async function callPerform(
   }
   const run = async (): Promise<unknown> => {
     const { value, caller } = await validateInputAndCaller(command, JSON.parse(call.input), call.caller, options.handlerTimeoutMs)
+    controller.signal.throwIfAborted()
     return perform({
       input: value,
       id,
@@ -58,20 +60,26 @@ export async function callPerform(
       query: query as PerformContext<unknown>['query'],
     })
   }
-  const limited = (): Promise<unknown> =>
-    withTimeout(
-      withAbort(run(), host.signal, () => abort(host.signal.reason)),
+  let running: Promise<unknown> | undefined
+  const limited = (): Promise<unknown> => {
+    running = run()
+    return withTimeout(
+      withAbort(running, host.signal, () => abort(host.signal.reason)),
       timeoutMs,
       () => abort(handlerTimeoutError(`perform of command '${name}'`, timeoutMs)),
     )
+  }
   const traced = { call, run: limited }
   publish('headrace:perform-call', () => traced)
   let result: unknown
   try {
     result = await traced.run()
+    // Returning such an error instead of throwing it is an easy mistake, and has only one meaning.
+    if (nextAttemptOf(result) !== undefined) throw result
   } catch (error) {
-    if (controller.signal.aborted) return { failure: failureOf(controller.signal.reason) }
-    return { failure: { ...failureOf(performError(error)), stack: originOf(error) ?? undefined } }
+    if (controller.signal.aborted)
+      return { failure: failureOf(controller.signal.reason), overrun: Promise.allSettled([running]).then(() => undefined) }
+    return { failure: { ...failureOf(performError(error)), stack: originOf(error) ?? undefined }, next: nextAttemptOf(error) }
   }
   try {
     return { result: resultText(command, result, options.resultBytesMax) }
@@ -83,6 +91,7 @@ export async function callPerform(
 /** Describes what `perform` has thrown. `fetch` reports every network error as "fetch failed", and gives the reason as the cause. */
 function performError(error: unknown): HeadraceError {
   const cause = fieldOf(error, 'cause')
+  if (cause !== undefined && nextAttemptOf(error) !== undefined) return performError(cause)
   const [message, reason] = [errorMessage(error), cause === undefined ? '' : errorMessage(cause)]
   return new HeadraceError('perform-failed', message.includes(reason) ? message : `${message}: ${reason}`)
 }

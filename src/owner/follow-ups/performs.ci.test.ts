@@ -3,6 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { codeOf } from '../../../test/support/apps.ts'
 import { accept, command } from '../../index.ts'
+import { pause } from '../../std/async/backoff.ts'
 import { isBatchedWithTables } from '../batch/split-into-segments.ts'
 import { day, forHomes, hour, minute, ScriptApp, startTime } from './test-support/script-app.ts'
 
@@ -31,8 +32,8 @@ forHomes(['sqlite', 'postgres', 'a file with a server'], (home) => {
     expect(await script.stored()).toBe(0)
   })
 
-  test('after the last attempt the command is a dead letter that blocks no key, and a redrive calls the service again', async () => {
-    const script = await ScriptApp.start(home, { performOptions: { attempts: 2 } })
+  test('after the last attempt the command is a dead letter with its key, and a redrive calls the service again', async () => {
+    const script = await ScriptApp.start(home, { performOptions: { attempts: 2 }, onDeadLetter: 'skip' })
     const ids: string[] = []
     script.perform = ({ id }) => {
       if (ids.push(id) <= 2) throw new Error('fetch failed', { cause: new Error('connect ECONNREFUSED') })
@@ -40,7 +41,13 @@ forHomes(['sqlite', 'postgres', 'a file with a server'], (home) => {
     await charge(script)
     await script.clock.advance(hour)
     const [letter] = await script.app.deadLetters.list()
-    expect(letter).toMatchObject({ code: 'perform-failed', message: 'fetch failed: connect ECONNREFUSED', attempts: 2, blocks: false })
+    expect(letter).toMatchObject({
+      code: 'perform-failed',
+      message: 'fetch failed: connect ECONNREFUSED',
+      attempts: 2,
+      key: 'k',
+      blocks: false,
+    })
     await script.restart()
     expect(await codeOf(script.app.followUps.cancel({ number: letter?.followUp?.number as number }))).toBe('follow-up-started')
     await script.submit({ tag: 'same key' })
@@ -96,7 +103,7 @@ test('running calls are limited by concurrency, block no key, and can no longer 
 })
 
 test('a redriven follow-up whose service has been called still cannot be cancelled', async () => {
-  const script = await ScriptApp.start('sqlite', { performOptions: { attempts: 1, concurrency: 1 } })
+  const script = await ScriptApp.start('sqlite', { performOptions: { attempts: 1, concurrency: 1 }, onDeadLetter: 'skip' })
   script.perform = ({ input: { tag } }) => (tag === 'slow' ? script.gates.pass(tag) : Promise.reject(new Error('down')))
   await charge(script)
   await script.clock.advance(0)
@@ -146,7 +153,7 @@ test('a run that fails is retried and redriven with the stored result, without a
 })
 
 test('a result that cannot be stored makes a dead letter after one call', async () => {
-  const script = await ScriptApp.start()
+  const script = await ScriptApp.start('sqlite', { onDeadLetter: 'skip' })
   const cycle: Record<string, unknown> = {}
   cycle['self'] = cycle
   const results: [unknown, string][] = [
@@ -167,11 +174,12 @@ test('a result that cannot be stored makes a dead letter after one call', async 
 })
 
 describe('a stop', () => {
-  test.each(['succeeds', 'fails'])('stores the end of a call that %s soon, so that it is not repeated', async (end) => {
-    const script = await ScriptApp.start('sqlite', { performOptions: { attempts: 1 } })
+  test.each(['succeeds', 'fails'])('stores the end of a call that %s within stopTimeoutMs, so that it is not repeated', async (end) => {
+    const script = await ScriptApp.start('sqlite', { stopTimeoutMs: minute, performOptions: { attempts: 1 } })
     let calls = 0
     script.perform = async () => {
       await script.gates.pass(`${++calls}`)
+      await pause(700)
       if (end === 'fails') throw new Error('no')
     }
     await charge(script)
@@ -244,6 +252,10 @@ test('a mistake in the definition is refused with its remedy', () => {
     [{ performOptions: { attempts: 1 } }, 'but no perform'],
     [{ perform, performOptions: { concurrency: 0 } }, 'performOptions.concurrency'],
     [{ perform, performOptions: { timeout: 5 } }, "'timeoutMs'"],
+    [{ onPerformFailed: perform }, 'has onPerformFailed, but no perform'],
+    [{ perform, performOptions: { rate: 10 } }, '{ calls: 10, seconds: 1 }'],
+    [{ perform, performOptions: { rate: { calls: 10 } } }, 'seconds in performOptions.rate'],
+    [{ onRejected: 'deadLetter' }, "'skip' or 'dead-letter'"],
     [{ internal: 'yes' }, 'true or false'],
   ]
   for (const [options, message] of mistakes) expect(() => command('charge', { ...base, ...options })).toThrow(message)

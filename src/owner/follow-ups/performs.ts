@@ -3,23 +3,26 @@
  *
  *   start    A commit records the start, and frees the follow-up's name. Only then is the service called.
  *   result   A commit stores the result, and moves the follow-up to the lane of those that are ready to be applied.
- *   failure  A commit stores the time of the next attempt. After the last attempt, the follow-up becomes a dead letter.
+ *   failure  A commit stores the time of the next attempt. After the last attempt, it stores the failure for the follow-up's batch.
  *
- * A call whose end was never recorded is repeated by the next owner, and normally costs no attempt.
+ * A call whose end was never recorded is repeated by the next owner, and normally costs no attempt. To avoid that, an
+ * owner that is about to stop or hand over *winds down*: it starts no more calls, and waits for the running calls.
  */
 import type { Definition } from '../../app/definition.ts'
 import { type PerformLimits, performLimitsOf } from '../../app/perform.ts'
+import type { NextAttempt } from '../../app/perform-retry.ts'
 import { applyLane, type FollowUpFailure, type PerformProgress } from '../../home/follow-up-contract.ts'
 import type { FollowUpMetrics } from '../../link/follow-up-contract.ts'
-import type { PerformHost, PerformRunner } from '../../link/perform-contract.ts'
+import { cleanUpMsMax, type PerformEnd, type PerformHost, type PerformRunner } from '../../link/perform-contract.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { withAbort, withTimeout } from '../../std/async/timeout.ts'
+import { withAbort, withCancellation, withTimeout } from '../../std/async/timeout.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { AdmissionControl } from '../admission/admission-control.ts'
+import { CallLimiter } from './call-limiter.ts'
 import type { CommitPlan } from './commit-plan.ts'
 import { type DueFollowUp, sizeOf } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
@@ -32,6 +35,13 @@ const retryingMsMax = 86_400_000
  * consecutive calls without a recorded end, each further one then counts as a failure.
  */
 const startsMax = 5
+/** The longest delay that `perform` can ask for, in milliseconds. */
+const askedDelayMsMax = 30 * 86_400_000
+/** Code in the owner's own process cannot be ended. A call that has timed out there loses its slot after this long, in milliseconds. */
+const overrunMsMax = 3_600_000
+/** The parts of `stopTimeoutMs` for which an owner waits for its calls: until it aborts them, and afterwards. The rest is for the handover. */
+const windDownShare = 0.8
+const cleanUpShare = 0.1
 
 export interface PerformsDependencies {
   readonly definition: Definition
@@ -41,8 +51,8 @@ export interface PerformsDependencies {
   readonly ask: PerformHost['ask']
   readonly now: () => number
   readonly admission: Pick<AdmissionControl, 'refusalOf'>
-  /** Called when a call has ended, so that the next commit records its end. */
-  readonly onEnd: () => void
+  /** Called when there may be something to commit, such as the end of a call. */
+  readonly wake: () => void
 }
 
 /** A call of `perform` that has returned or failed. */
@@ -55,71 +65,87 @@ export interface EndedCall {
   readonly failure: FollowUpFailure | null
 }
 
-interface CommandCalls {
-  readonly limits: PerformLimits
-  running: number
-}
+type FailedCall = Extract<PerformEnd, { readonly failure: FollowUpFailure }>
 
 export class Performs {
   /** True while no call may start, because home is a copy. */
   isPaused = false
+  /** When the owner began to wind down, on the monotonic clock. Null while it starts calls. */
+  windsDownSince: number | null = null
   onCallEnded: (call: EndedCall) => void = () => {}
   readonly #dependencies: PerformsDependencies
-  readonly #commands = new Map<string, CommandCalls>()
+  readonly #limiters = new Map<string, CallLimiter>()
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
-  #isStopping = false
+  /** The number of calls whose end is still awaited. */
+  #awaited = 0
   /** The batches that are not visible in every database yet, each with the positions of its commands. */
   readonly #unfinished = new Map<ReadonlySet<number>, Promise<void>>()
 
   constructor(dependencies: PerformsDependencies) {
+    const { commands, partition } = dependencies.definition
     this.#dependencies = dependencies
-    for (const { name, perform, options } of dependencies.definition.commands.values())
-      if (perform !== undefined) this.#commands.set(name, { limits: performLimitsOf(name, options.performOptions), running: 0 })
+    for (const { name, perform, options } of commands.values())
+      if (perform !== undefined)
+        this.#limiters.set(name, new CallLimiter(performLimitsOf(name, options.performOptions), partition?.count ?? 1))
   }
 
   get isUsed(): boolean {
-    return this.#commands.size > 0
+    return this.#limiters.size > 0
   }
 
   get isRunning(): boolean {
-    return this.running.some(({ calls }) => calls > 0)
+    return this.#awaited > 0
   }
 
   get running(): FollowUpMetrics['performing'] {
-    return [...this.#commands].map(([command, { running }]) => ({ command, calls: running }))
+    return [...this.#limiters].map(([command, { slotsTaken }]) => ({ command, calls: slotsTaken }))
   }
 
-  get canStart(): boolean {
-    for (const name of this.#commands.keys()) if (this.#dependencies.loaded.lane(name).size > 0 && this.#freeSlots(name) > 0) return true
+  /** The times from which the rate limits allow the next calls. */
+  get nextStartTimes(): number[] {
+    return [...this.#limiters].flatMap(([name, { nextStartAt }]) => (this.#dependencies.loaded.lane(name).size > 0 ? [nextStartAt] : []))
+  }
+
+  canStart(now: number): boolean {
+    for (const [name, limiter] of this.#limiters) {
+      const lane = this.#dependencies.loaded.lane(name)
+      if (lane.size > 0 && this.#freeSlots(name, limiter, now) > 0 && !lane.values((tenant) => limiter.freeFor(tenant) > 0).next().done)
+        return true
+    }
     return false
   }
 
   /** A command at `deadLettersMax` has no free slots, because the results of further calls could not be applied. */
-  #freeSlots(name: string): number {
-    const { limits, running } = this.#commands.get(name) as CommandCalls
-    return this.isPaused || this.#isStopping || this.#dependencies.admission.refusalOf(name) !== null ? 0 : limits.concurrency - running
+  #freeSlots(name: string, limiter: CallLimiter, now: number): number {
+    return this.isPaused || this.windsDownSince !== null || this.#dependencies.admission.refusalOf(name) !== null ? 0 : limiter.free(now)
   }
 
   /** Adds the calls that can start to a commit. A follow-up that the same commit sends is stored as started, if none is ahead of it. */
   plan(plan: CommitPlan): void {
-    const { loaded, definition } = this.#dependencies
+    const { loaded, definition, now } = this.#dependencies
     let bytesLeft = definition.options.batchBytesMax
-    for (const name of this.#commands.keys()) {
+    for (const [name, limiter] of this.#limiters) {
       const lane = loaded.lane(name)
-      let free = this.#freeSlots(name)
+      if (lane.size + plan.waiting.size === 0) continue
+      let free = this.#freeSlots(name, limiter, now())
+      const plannedByTenant = new Map<string, number>()
+      const hasSlot = (tenant: string): boolean => limiter.freeFor(tenant) > (plannedByTenant.get(tenant) ?? 0)
       const start = ({ row, checked }: DueFollowUp): void => {
         const { retriedMs = 0, attempts = 0, starts = 0, ...rest } = row.progress ?? {}
-        plan.start({ row: { ...row, name: undefined, progress: { ...rest, retriedMs, attempts, starts: starts + 1 } }, checked })
+        const progress = { ...rest, retriedMs, attempts, starts: starts + 1 }
+        plan.start({ row: { ...row, name: undefined, key: checked?.key ?? row.key, progress }, checked })
+        plannedByTenant.set(row.tenant, (plannedByTenant.get(row.tenant) ?? 0) + 1)
         free -= 1
         bytesLeft -= sizeOf(row)
       }
-      for (const item of lane) {
+      for (const item of lane.values(hasSlot)) {
         if (free <= 0 || bytesLeft <= 0) break
         if (!plan.removes(item.row)) start(item)
       }
       for (const item of plan.waiting.values()) {
-        if (free <= 0 || bytesLeft <= 0 || !lane.immediate.isCaughtUp) break
-        if (item.row.lane === name && item.row.due === 0 && item.checked !== null) start(item)
+        const { row, checked } = item
+        if (free <= 0 || bytesLeft <= 0) break
+        if (row.lane === name && row.due === 0 && checked !== null && hasSlot(row.tenant) && lane.immediate.hasPlaceFor(row)) start(item)
       }
     }
   }
@@ -131,27 +157,57 @@ export class Performs {
     detach(visible.then(() => this.#unfinished.delete(positions)))
   }
 
-  /** Calls the services after their starts have committed. */
+  /** Calls the services after their starts have committed. If the owner has begun to wind down since, takes the starts back. */
   started(items: readonly DueFollowUp[]): void {
-    if (this.#lifetime.isClosed) return
-    for (const item of items) detach(this.#lifetime.track(this.#call(item)))
+    for (const { row, checked } of items) {
+      const progress = row.progress as PerformProgress
+      if (this.windsDownSince === null) detach(this.#lifetime.track(this.#run({ row, checked })))
+      else
+        this.#dependencies.loaded.replace({
+          row: { ...row, progress: { ...progress, starts: progress.starts - 1 } },
+          checked,
+          isRenumbered: false,
+        })
+    }
   }
 
-  async #call(item: DueFollowUp): Promise<void> {
-    const { definition, loaded, runner, ask, onEnd } = this.#dependencies
+  async #run(item: DueFollowUp): Promise<void> {
+    const { runner, now, wake } = this.#dependencies
+    const { command, tenant, progress } = item.row
+    const limiter = this.#limiters.get(command) as CallLimiter
+    if (runner === undefined && (progress as PerformProgress).starts > startsMax) {
+      const message = `The node stopped or died during ${startsMax} consecutive calls of perform of command '${command}'.`
+      return this.#failed(item, { failure: { code: 'perform-died', message } }, limiter.limits, 0, startsMax - 1)
+    }
+    const release = (): void => {
+      limiter.release(tenant)
+      wake()
+    }
+    limiter.take(tenant, now())
+    this.#awaited += 1
+    const overrun = (await this.#call(item, limiter.limits))?.overrun
+    this.#awaited -= 1
+    if (overrun === undefined) return release()
+    if (this.#lifetime.isClosed) return overrun
+    wake()
+    detach(
+      withCancellation(
+        overrun,
+        (cancel) => this.#lifetime.after(overrunMsMax, 'idle', cancel),
+        () => undefined,
+      ).then(release),
+    )
+  }
+
+  async #call(item: DueFollowUp, limits: PerformLimits): Promise<PerformEnd | undefined> {
+    const { definition, loaded, runner, ask } = this.#dependencies
     const { signal } = this.#lifetime
     const { command, id, tenant, caller, input, cause, dueAt, traceparent } = item.row
     const progress = item.row.progress as PerformProgress
-    const state = this.#commands.get(command) as CommandCalls
-    if (runner === undefined && progress.starts > startsMax) {
-      const message = `The node stopped or died during ${startsMax} consecutive calls of perform of command '${command}'.`
-      return this.#failed(item, { code: 'perform-died', message }, state.limits, 0, startsMax - 1)
-    }
-    state.running += 1
     // The queries of the call must see the changes of the command that sent the follow-up.
     for (const [positions, visible] of this.#unfinished)
       if (cause.schedule === undefined && positions.has(cause.position)) await withAbort(visible, signal)
-    if (signal.aborted) return
+    if (signal.aborted) return undefined
     crashPoint('perform.before-call')
     const startedAt = performance.now()
     const attempt = progress.attempts + 1
@@ -159,39 +215,70 @@ export class Performs {
     const call = { command, id, tenant, caller, input, attempt, dueAt, traceparent, isSuspect }
     const end = await (runner?.(call, { signal, ask }) ?? callPerform(definition, call, { signal, ask }))
     crashPoint('perform.after-call')
-    state.running -= 1
-    if (signal.aborted) return
+    if (signal.aborted) return end
     const { failure = null } = end
     const ms = performance.now() - startedAt
     publish('headrace:perform', () => ({ app: definition.name, command, id, attempt, ms, failure }))
     this.onCallEnded({ command, tenant, id, attempt, ms, failure })
-    if (end.failure !== undefined) this.#failed(item, end.failure, state.limits, ms, 0)
+    if (end.failure !== undefined) this.#failed(item, end, limits, ms, 0)
     else {
       loaded.failingPerforms.recordSuccess(item.row)
       const row = { ...item.row, lane: applyLane, due: 0, performed: end.result, progress: undefined }
       loaded.replace({ row, checked: item.checked, isRenumbered: true })
     }
-    onEnd()
+    return end
   }
 
-  #failed({ row, checked }: DueFollowUp, failure: FollowUpFailure, limits: PerformLimits, ms: number, starts: number): void {
-    const { loaded, now } = this.#dependencies
+  #failed({ row, checked }: DueFollowUp, { failure, next }: FailedCall, limits: PerformLimits, ms: number, starts: number): void {
+    const { loaded } = this.#dependencies
+    const now = this.#dependencies.now()
     const before = row.progress as PerformProgress
     const attempts = before.attempts + 1
-    const pauseMs = Math.ceil(backoffMs(before.attempts, limits.retryBaseMs, limits.retryMaxMs))
+    const pauseMs = Math.ceil(askedDelayMs(next, now) ?? backoffMs(before.attempts, limits.retryBaseMs, limits.retryMaxMs))
     const isSuspect = before.isSuspect === true || failure.code === 'perform-died'
     const progress = { retriedMs: before.retriedMs + Math.floor(ms) + pauseMs, attempts, starts, lastFailure: failure, isSuspect }
     const isExhausted = Number.isFinite(limits.attempts) ? attempts >= limits.attempts : before.retriedMs >= retryingMsMax
-    loaded.failingPerforms.recordFailure(row, failure, now())
-    if (isExhausted || failure.code === 'result-invalid') return loaded.fail({ ...row, progress }, failure)
-    const due = Math.max(1, now() + pauseMs)
-    loaded.replace({ row: { ...row, due, progress }, checked, isRenumbered: false })
+    loaded.failingPerforms.recordFailure(row, failure, now)
+    // The service has succeeded, so the app must not react as to a failure.
+    if (failure.code === 'result-invalid') loaded.fail({ ...row, progress }, failure)
+    else if (isExhausted || next === 'never') loaded.endAttempts({ ...row, progress }, failure)
+    else loaded.replace({ row: { ...row, due: Math.max(1, now + pauseMs), progress }, checked, isRenumbered: false })
   }
 
-  /** Starts no more calls, waits up to `graceMs` for the running calls, and then aborts them. */
-  async stop(graceMs: number): Promise<void> {
-    this.#isStopping = true
-    if (graceMs > 0) await withTimeout(this.#lifetime.settled(), graceMs)
-    this.#lifetime.end()
+  /** Starts no more calls. Returns true once no call is left to wait for, or the time for waiting is over. */
+  windDown(): boolean {
+    this.windsDownSince ??= performance.now()
+    return !this.isRunning || this.#lifetime.isClosed || this.#windDownMsLeft <= 0
   }
+
+  get #windDownMsLeft(): number {
+    const { stopTimeoutMs } = this.#dependencies.definition.options
+    return (this.windsDownSince ?? 0) + windDownShare * stopTimeoutMs - performance.now()
+  }
+
+  /** Winds down, and resolves when `windDown` would return true. */
+  async finish(): Promise<void> {
+    if (!this.windDown()) await withTimeout(withAbort(this.#lifetime.settled(), this.#lifetime.signal), this.#windDownMsLeft)
+  }
+
+  /** Starts calls again, because the handover was called off. */
+  resume(): void {
+    if (this.windsDownSince === null) return
+    this.windsDownSince = null
+    this.#dependencies.wake()
+  }
+
+  /** Gives up the running calls, and waits a moment so that they can clean up. The next owner repeats them. */
+  abort(): Promise<void> {
+    const cleanUpMs = Math.min(cleanUpMsMax, cleanUpShare * this.#dependencies.definition.options.stopTimeoutMs)
+    this.windDown()
+    return this.#lifetime.close(() => (this.isRunning ? withTimeout(this.#lifetime.settled(), cleanUpMs) : undefined))
+  }
+}
+
+/** Returns undefined unless `perform` has asked for a time in the future. A delay of zero would repeat the call without any pause. */
+function askedDelayMs(next: NextAttempt | undefined, now: number): number | undefined {
+  if (next === undefined || next === 'never') return undefined
+  const ms = 'at' in next ? next.at - now : next.afterMs
+  return ms > 0 ? Math.min(ms, askedDelayMsMax) : undefined
 }

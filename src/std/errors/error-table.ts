@@ -177,6 +177,12 @@ export const errorTable = Object.freeze({
     'A command sent an invalid follow-up',
     'Correct the input, the time or the name that the dead letter mentions, then run headrace dlq redrive.',
   ),
+  'follow-up-rejected': entry(
+    500,
+    false,
+    "A follow-up was rejected, and its command has onRejected: 'dead-letter'",
+    'Remove the reason for the rejection and run headrace dlq redrive, or undo the earlier steps and drop the dead letter.',
+  ),
   'follow-up-cycle': entry(
     500,
     false,
@@ -192,7 +198,7 @@ export const errorTable = Object.freeze({
   'perform-failed': entry(
     500,
     false,
-    'perform() failed in every attempt',
+    'perform() has failed, and is not retried any more',
     'Check the service that it calls, then run headrace dlq redrive.',
   ),
   'perform-died': entry(

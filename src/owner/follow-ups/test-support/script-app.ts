@@ -11,7 +11,16 @@ import type { AppDefinition } from '../../../app/definition.ts'
 import { serverMissing } from '../../../dev-servers/test-support/servers.ts'
 import { postgres } from '../../../entries/postgres.ts'
 import { sqlite } from '../../../entries/sqlite.ts'
-import type { AnyCommand, DatabaseHandle, Decision, FollowUpOptions, Perform, PerformOptions, Submitted } from '../../../index.ts'
+import type {
+  AnyCommand,
+  DatabaseHandle,
+  Decision,
+  FollowUpOptions,
+  Perform,
+  PerformError,
+  PerformOptions,
+  Submitted,
+} from '../../../index.ts'
 import { accept, command, defineApp, followUp, query, reject, table } from '../../../index.ts'
 import { HeadraceApp } from '../../../process/define-app.ts'
 import { TestClock } from '../../../testing/test-clock.ts'
@@ -45,6 +54,10 @@ export interface Version extends Partial<Omit<AppDefinition, 'schedules'>> {
   readonly internalInput?: z.ZodType
   readonly internalPerforms?: boolean
   readonly performOptions?: PerformOptions
+  /** Gives the command 'performing' an `onPerformFailed`, which acts like its `run` and logs the error. */
+  readonly handlesFailure?: boolean
+  readonly onDeadLetter?: 'skip'
+  readonly onRejected?: 'dead-letter'
   readonly schedules?: Readonly<Record<string, { readonly cron: string; readonly timezone?: string; readonly to?: string }>>
 }
 
@@ -122,22 +135,45 @@ export class ScriptApp {
     return (await this.rows()).map(({ tag }) => tag)
   }
 
+  /** Redrives every dead letter, and waits for the due work. */
+  async redriveAll(): Promise<void> {
+    for (const { position } of await this.app.deadLetters.list()) await this.app.deadLetters.redrive(position)
+    await this.clock.advance(0)
+  }
+
   async stored(): Promise<number> {
     const { total, followUps } = await this.app.followUps.list({ limit: 10_000 })
     if (total < 1_000 && total !== followUps.length) throw new Error(`Home counts ${total} follow-ups, but lists ${followUps.length}.`)
     return total
   }
 
-  #define({ without = [], internalInput, internalPerforms, performOptions, schedules = {}, ...options }: Version) {
+  #define({
+    without = [],
+    internalInput,
+    internalPerforms,
+    performOptions,
+    handlesFailure,
+    onDeadLetter,
+    onRejected,
+    schedules = {},
+    ...options
+  }: Version) {
     const shop = this.#database
     const log = table<LogRow>(shop, 'log').key('id')
     const named = (name: string): AnyCommand => all.find((each) => each.name === name) as AnyCommand
-    const rowOf = ({ id, input, position, dueAt, performed }: Submitted<Step> & { readonly performed?: unknown }): LogRow => ({
+    const rowOf = ({
+      id,
+      input,
+      position,
+      dueAt,
+      performed,
+      error,
+    }: Submitted<Step> & { readonly performed?: unknown; readonly error?: PerformError }): LogRow => ({
       id,
       tag: input.tag,
       position,
       due_at: dueAt ?? null,
-      performed: JSON.stringify(performed) ?? null,
+      performed: error ? `${error.code}: ${error.message}, ${error.attempts} attempts` : (JSON.stringify(performed) ?? null),
     })
     const decide = ({ tag, send = [], cancel, many, rejects }: Step): Decision => {
       if (this.throwing.has(tag)) throw new Error(`${tag} throws`)
@@ -148,7 +184,7 @@ export class ScriptApp {
       const followUps = sent.map(({ to = 'internal', afterMs, at, name, ...step }) => followUp(named(to), step, { afterMs, at, name }))
       return rejects === true ? reject('no') : accept(null, { send: followUps, cancel })
     }
-    const common = { input: stepSchema, key: ({ key = 'k' }: Step) => key, retries: 1 }
+    const common = { input: stepSchema, key: ({ key = 'k' }: Step) => key, retries: 1, onRejected }
     const withTables = {
       ...common,
       tables: { log },
@@ -168,7 +204,13 @@ export class ScriptApp {
         internal: true,
         ...(internalPerforms && { perform }),
       }),
-      command('performing', { perform, ...withTables, onDeadLetter: 'block', performOptions }),
+      command('performing', {
+        perform,
+        ...withTables,
+        onDeadLetter: onDeadLetter ?? 'block',
+        performOptions,
+        onPerformFailed: handlesFailure ? withTables.run : undefined,
+      }),
       command('databases', {
         ...common,
         databases: { shop, ...this.#others },

@@ -1,0 +1,42 @@
+import * as fc from 'fast-check'
+import { expect, test } from 'vitest'
+import { performLimitsOf } from '../../app/perform.ts'
+import { testSeed } from '../../testing/random-seed.ts'
+import { CallLimiter } from './call-limiter.ts'
+
+/** Starts all allowed calls after each of the gaps, and returns their times. */
+function startTimes(calls: number, gaps: readonly number[], partitions = 1): number[] {
+  const limiter = new CallLimiter(performLimitsOf('mail', { rate: { calls, seconds: 1 } }), partitions)
+  const times: number[] = []
+  let now = 0
+  for (const gap of gaps) {
+    now += gap
+    for (let free = limiter.free(now); free > 0; free--) {
+      limiter.take('a', now)
+      limiter.release('a')
+      times.push(now)
+    }
+  }
+  return times
+}
+
+test('no period has more calls than the rate allows', async () => {
+  const gaps = fc.array(fc.constantFrom(0, 1, 7, 25, 50, 50, 120, 3_000), { minLength: 200, maxLength: 400 })
+  await fc.assert(
+    fc.property(fc.constantFrom(1, 2, 10, 37, 500), gaps, (calls, gaps) => {
+      const times = startTimes(calls, gaps)
+      return times.every((time, index) => index < calls || time - (times[index - calls] as number) >= 1_000)
+    }),
+    { seed: testSeed },
+  )
+})
+
+test('a backlog gets 95% of the rate, which partitions share', () => {
+  const gaps = new Array<number>(500).fill(20)
+  expect(startTimes(1_000, gaps).length).toBeGreaterThan(9_500)
+  expect(startTimes(1_000, gaps, 4).length).toSatisfy((count: number) => count > 2_375 && count <= 2_500)
+})
+
+test('a clock that is set back does not stop the calls', () => {
+  expect(startTimes(1, [3_600_000, -3_600_000, 1_050])).toEqual([3_600_000, 1_050])
+})
