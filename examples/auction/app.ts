@@ -1,12 +1,14 @@
 /**
- * An auction on the tables of a Drizzle schema, with proxy bids, an hourly limit, and a timer that closes each lot.
+ * An auction on the tables of a Drizzle schema, with proxy bids, an hourly limit, a timer that closes each lot, and a
+ * charge that goes on to the second bidder if the winner does not pay.
  *
  *   npx headrace start examples/auction/app.ts
  */
-import { accept, command, defineApp, followUp, type IdentifyOptions, query, reject } from 'headrace'
+import { accept, command, defineApp, type FollowUp, followUp, type IdentifyOptions, query, reject, type TableReaders } from 'headrace'
 import { tableOf } from 'headrace/drizzle'
 import { postgres } from 'headrace/postgres'
 import { z } from 'zod'
+import { requestPayments } from './payment-service.ts'
 import { lower, weigh } from './prices.ts'
 import * as schema from './schema.ts'
 
@@ -117,10 +119,49 @@ const close = command('lot.close', {
   key: byLot,
   internal: true,
   tables: { lots },
-  run({ input: { lotId }, tables: { lots } }) {
+  async run({ input: { lotId }, tables: { lots } }) {
+    const lot = await lots.get(lotId)
     lots.update(lotId, { isOpen: false })
+    if (!lot?.leaderId) return accept()
+    return accept(null, { send: [followUp(charge, { lotId, bidderId: lot.leaderId, amount: lot.price, isWinner: true })] })
+  },
+})
+
+const chargeInput = z.object({ lotId: uuid, bidderId: uuid, amount: money, isWinner: z.boolean() })
+
+export const charge = command('lot.charge', {
+  input: chargeInput,
+  key: byLot,
+  tables: { lots, bids },
+  performOptions: { attempts: 10, rate: { calls: 20, seconds: 1 } },
+  perform: (context) => requestPayments('/charges', context),
+  async run({ input, performed: isPaid, tables: { lots, bids } }) {
+    if (!isPaid) return accept(null, { send: await chargeOfSecondBidder(input, bids) })
+    lots.update(input.lotId, { buyerId: input.bidderId })
     return accept()
   },
+  // The service may have charged the card although no response arrived, so the charge is also reversed.
+  async onPerformFailed({ id, input, tables: { bids } }) {
+    const reversal = followUp(reverse, { lotId: input.lotId, chargeId: id })
+    return accept(null, { send: [reversal, ...(await chargeOfSecondBidder(input, bids))] })
+  },
+})
+
+/** The second bidder pays their own maximum. If they do not pay either, the lot stays unsold. */
+async function chargeOfSecondBidder(
+  { lotId, bidderId, isWinner }: z.infer<typeof chargeInput>,
+  lotBids: TableReaders<{ bids: typeof bids }>['bids'],
+): Promise<FollowUp[]> {
+  if (!isWinner) return []
+  const second = await lotBids.find({ lotId, bidderId: { not: bidderId } }, { orderBy: { maximum: 'desc', number: 'asc' }, limit: 1 })
+  return second.map((each) => followUp(charge, { lotId, bidderId: each.bidderId, amount: each.maximum, isWinner: false }))
+}
+
+export const reverse = command('charge.reverse', {
+  input: z.object({ lotId: uuid, chargeId: z.string() }),
+  key: byLot,
+  perform: (context) => requestPayments('/reversals', context),
+  run: () => accept(),
 })
 
 export const show = query('lot.show', {
@@ -153,4 +194,4 @@ export const list = query('lot.list', {
   },
 })
 
-export default defineApp({ name: 'auction', identify, commands: [register, create, bid, close], queries: [show, list] })
+export default defineApp({ name: 'auction', identify, commands: [register, create, bid, close, charge, reverse], queries: [show, list] })

@@ -18,6 +18,7 @@ CREATE TABLE "lots" (
 	"closes_at" timestamp with time zone NOT NULL,
 	"is_open" boolean DEFAULT true NOT NULL,
 	"leader_id" uuid,
+	"buyer_id" uuid,
 	"created_at" timestamp with time zone DEFAULT now() NOT NULL
 );
 

@@ -26,6 +26,8 @@ export const lots = pgTable(
     isOpen: boolean('is_open').notNull().default(true),
     /** The leader of a closed lot has won it. */
     leaderId: uuid('leader_id').references(() => users.id, { onDelete: 'set null' }),
+    /** The bidder who has paid. */
+    buyerId: uuid('buyer_id'),
     createdAt: time('created_at').notNull().defaultNow(),
   },
   // Drizzle's desc() alone puts nulls last, and PostgreSQL cannot use such an index for `order by … desc`.

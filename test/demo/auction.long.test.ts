@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { getTableConfig } from 'drizzle-orm/pg-core'
 import { describe, expect, it } from 'vitest'
-import auction, { bid, create, db, extensionMs, hourMs, list, register, show } from '../../examples/auction/app.ts'
+import auction, { bid, charge, create, db, extensionMs, hourMs, list, register, reverse, show } from '../../examples/auction/app.ts'
 import * as schema from '../../examples/auction/schema.ts'
 import { serverMissing } from '../../src/dev-servers/binaries.ts'
 import { createRandom } from '../../src/std/random.ts'
@@ -90,6 +90,30 @@ describe.skipIf(noPostgres !== null)(`the auction${skipSuffix(noPostgres)}`, () 
     await app.advance(1)
     expect(await show(wanted)).toMatchObject({ isOpen: false, leaderId: idOf('bob'), price: '1.10' })
     expect(await bid('ann', wanted, '3.00')).toBe('not-open')
+  })
+
+  it.each([
+    { first: 'pays', buyer: 'bob', charged: ['bob 1.10'] },
+    { first: 'is declined', buyer: 'ann', charged: ['bob 1.10', 'ann 1.00'] },
+    { first: 'gets no response', buyer: 'ann', charged: [...Array(10).fill('bob 1.10'), 'ann 1.00'] },
+  ])('sells a lot to $buyer if the winner $first', async ({ first, buyer, charged }) => {
+    const { app, offer, bid, show } = await openAuction()
+    const calls: { id: string; text: string }[] = []
+    const reversed: string[] = []
+    app.replacePerform(charge, ({ id, input: { bidderId, amount, isWinner } }) => {
+      calls.push({ id, text: `${names.find((name) => idOf(name) === bidderId)} ${amount}` })
+      if (isWinner && first === 'gets no response') throw new Error('timed out')
+      return !isWinner || first === 'pays'
+    })
+    app.replacePerform(reverse, ({ input }) => reversed.push(input.chargeId) > 0)
+    const lot = await offer({ seconds: 60 })
+    await bid('ann', lot, '1.00')
+    await bid('bob', lot, '2.00')
+    await app.advance(hourMs)
+    expect(await show(lot)).toMatchObject({ buyerId: idOf(buyer) })
+    expect(calls.map(({ text }) => text)).toEqual(charged)
+    expect(reversed).toEqual(first === 'gets no response' ? [calls[0]?.id] : [])
+    expect(await app.deadLetters.list()).toEqual([])
   })
 
   it('pages through the open lots, whose times differ only by microseconds', async () => {

@@ -32,7 +32,7 @@ function failingFinding({ command, calls, ms, lastFailure: { code, message } }: 
     'perform',
     'warn',
     `perform of '${command}' has been failing for ${formatElapsed(ms)}. The last ${pluralize(calls, 'call')} failed, the latest with ${code}: ${asSentence(lastError)}`,
-    'Check the service that perform calls. Each follow-up is retried, and becomes a dead letter after its last attempt. To list them: headrace scheduled ls',
+    'Check the service that perform calls. Each follow-up is retried until its attempts are used. To list them: headrace scheduled ls',
     { command, calls, ms: Math.round(ms), code, lastError },
   )
 }
