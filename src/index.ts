@@ -32,7 +32,7 @@ export type {
 } from './app/command.ts'
 export { accept, command, reject } from './app/command.ts'
 export type { AppDefinition, EventOptions, EventTopic, LogEventOptions } from './app/definition.ts'
-export type { FollowUp, FollowUpOptions, FollowUps, SentCommand } from './app/follow-up.ts'
+export type { FollowUp, FollowUpOptions, FollowUps, RoutedCancel, SentCommand } from './app/follow-up.ts'
 export { followUp } from './app/follow-up.ts'
 export type { CallerRequest, IdentifyOptions } from './app/identify-caller.ts'
 export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'

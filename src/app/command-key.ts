@@ -5,7 +5,7 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 import { describeType, discardPromise } from '../std/options/arguments.ts'
 import type { AnyCommand, Identity } from './command.ts'
 
-const keyBytesMax = 512
+export const keyBytesMax = 512
 
 /**
  * Calls the command's `key()` with a validated input, and returns the key as a string. Throws 'key-invalid' if the

@@ -17,7 +17,7 @@ import type { Optional } from '../std/options/optional-members-type.ts'
 import type { Received } from '../std/json/received-type.ts'
 import { checkOptions, describeType, refuseExtraArguments } from '../std/options/arguments.ts'
 import { findUnknownName } from '../std/options/option-names.ts'
-import type { FollowUps } from './follow-up.ts'
+import type { FollowUps, RoutedCancel } from './follow-up.ts'
 import { limitTable } from './options.ts'
 import { type Perform, type PerformError, performLimitsOf, type PerformOptions } from './perform.ts'
 import { checkPartitionBy } from './routing.ts'
@@ -32,7 +32,9 @@ export interface Accepted<Result> {
   /** The cache keys of the query results that the command invalidates. */
   readonly invalidates?: readonly string[]
   readonly send?: FollowUps | undefined
+  /** The items of the option `cancel` that are plain names, and the items that have a routing value. */
   readonly cancel?: readonly string[] | undefined
+  readonly routedCancels?: readonly RoutedCancel[] | undefined
 }
 
 /** An event that a command emits when the command is accepted. */
@@ -56,8 +58,11 @@ export interface AcceptOptions {
   readonly invalidates?: readonly string[] | undefined
   /** The commands to send, now or later, each described by `followUp`. They are sent if and only if this command commits. */
   readonly send?: FollowUps | undefined
-  /** The names of the follow-ups to remove. They are removed before `send` takes effect. An unused name is ignored. */
-  readonly cancel?: readonly string[] | undefined
+  /**
+   * The names of the follow-ups to remove. They are removed before `send` takes effect. An unused name is ignored. A plain
+   * name reaches only this command's partition. For a follow-up with another routing value, pass `{ name, routingValue }`.
+   */
+  readonly cancel?: readonly (string | RoutedCancel)[] | undefined
 }
 
 const acceptOptionNames = ['emit', 'invalidates', 'send', 'cancel']
@@ -92,7 +97,22 @@ export function accept(result: unknown = null, options?: AcceptOptions, ...extra
   checkOptions('accept()', options, acceptOptionNames)
   const { emit = [], invalidates = [], send, cancel } = options
   if (send === undefined && cancel === undefined) return { accepted: true, result, events: emit, invalidates }
-  return { accepted: true, result, events: emit, invalidates, send: typeof send === 'function' ? (send() ?? null) : send, cancel }
+  return {
+    accepted: true,
+    result,
+    events: emit,
+    invalidates,
+    send: typeof send === 'function' ? (send() ?? null) : send,
+    ...splitCancels(cancel),
+  }
+}
+
+const isRouted = (cancel: string | RoutedCancel): cancel is RoutedCancel => typeof cancel === 'object' && cancel !== null
+
+/** An invalid value is passed on, and is reported together with invalid follow-ups. */
+function splitCancels(cancel: AcceptOptions['cancel']): Pick<Accepted<unknown>, 'cancel' | 'routedCancels'> {
+  if (!Array.isArray(cancel) || !cancel.some(isRouted)) return { cancel: cancel as Accepted<unknown>['cancel'] }
+  return { cancel: cancel.filter((each) => !isRouted(each)), routedCancels: cancel.filter(isRouted) }
 }
 
 /** A result may have fields such as `send: true`, so the values must look like options too. */

@@ -35,6 +35,16 @@ export interface FollowUp extends FollowUpOptions {
 }
 
 /**
+ * Cancels a follow-up that may wait in another partition, as in `accept(null, { cancel: [{ name, routingValue }] })`. In
+ * another partition, the cancel takes effect shortly after the commit, so the follow-up may still be applied first.
+ */
+export interface RoutedCancel {
+  readonly name: string
+  /** The routing value of the command that has sent the follow-up. It has no effect in an app without partitions. */
+  readonly routingValue: string | number | boolean
+}
+
+/**
  * The follow-ups that a command sends: a list, or a function that returns the list.
  *
  * Use the function if a command sends itself, or if commands send each other. TypeScript cannot infer the type of a

@@ -38,6 +38,7 @@ export interface OpenAppOptions
       | 'now'
       | 'performRunner'
       | 'onOpen'
+      | 'cancelChecker'
       | 'allPartitions'
     >,
     Pick<OwnershipDependencies, 'edges' | 'onLayoutChange'> {

@@ -24,7 +24,7 @@ import type { Finding } from './doctor-report-contract.ts'
 import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpView } from './follow-up-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
 import type { Activity, CommandFilter, CommandPage, CommandStory } from './history-contract.ts'
-import type { FollowUpPage, PartitionView, Routes } from './partition-contract.ts'
+import type { FollowUpPage, NamedFollowUp, PartitionView, Routes } from './partition-contract.ts'
 import type { WatchFields, WatchReply } from './watch-contract.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
@@ -358,6 +358,8 @@ export interface Operations {
   partitionStatus?(shouldOwn: boolean, isLeaving?: boolean): Promise<PartitionStatus>
   /** Stores follow-ups from another partition. Resolves when they are committed. Repeating the call stores nothing twice. */
   deliver?(page: FollowUpPage): Promise<void>
+  /** Returns the follow-ups that wait under this name, in the partitions that respond. */
+  findNamed?(name: string): Promise<NamedFollowUp[]>
 }
 
 export interface Link {
@@ -443,6 +445,7 @@ const operationTable = {
   routes: { by: 'node' },
   partitionStatus: { by: 'node' },
   deliver: { by: 'owner' },
+  findNamed: { by: 'owner' },
 } as const satisfies Record<OperationName, Pick<RoutingRule, 'text' | 'once'> & Required<Pick<RoutingRule, 'by'>>>
 
 export type OwnerOperationName = {

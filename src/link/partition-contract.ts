@@ -23,6 +23,18 @@ export interface FollowUpPage {
   readonly rows: readonly StoredFollowUp[]
 }
 
+/** A follow-up that waits under a name, as the check for missed cancels sees it (`owner/follow-ups/missed-cancels.ts`). */
+export interface NamedFollowUp {
+  readonly command: string
+  readonly tenant: string
+  /** True if the tenant is the routing value of the command. */
+  readonly isByTenant: boolean
+  readonly partition: number
+  readonly routingValue: string
+  /** The time since the follow-up was stored, in whole milliseconds. */
+  readonly ageMs: number
+}
+
 /** What operators see of one partition. The figures are as old as the last heartbeat of the partition's owner. */
 export interface PartitionView {
   readonly partition: number

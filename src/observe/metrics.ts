@@ -95,7 +95,8 @@ export function createMetrics(source: MetricsSource, partition?: number): Metric
 }
 
 function listenToEvents(registry: Registry, source: MetricsSource): (() => void)[] {
-  const commands = new Set(source.commands.keys())
+  // Each partition also has the built-in command of `app/cancel-command.ts`.
+  const commands = new Set([...source.commands.keys(), 'headrace:cancel'])
   const queries = new Set(source.queries.keys())
   // A command or query name that the app does not define is arbitrary input from a caller, so it must not create a new time
   // series in the metrics.

@@ -46,6 +46,7 @@ import { callerId } from './outcome.ts'
 import type { Queries } from './queries/query-service.ts'
 import type { Queues } from './command-queue/open.ts'
 import { reportBatch, reportRefusal } from './diagnostics.ts'
+import type { CancelChecker } from './follow-ups/missed-cancels.ts'
 import type { Stalls } from './health/stall-tracker.ts'
 import { TableKnowledge } from './live/table-knowledge.ts'
 import { TableSchemas } from './tables/schemas.ts'
@@ -68,6 +69,7 @@ export interface LoopDependencies {
   readonly queries: Queries
   readonly queues: Queues
   readonly followUps: FollowUps
+  readonly cancelChecker?: CancelChecker | undefined
   readonly watch: BatchObserver | null
   readonly writeHealth: WriteHealth
   readonly stalls: Stalls
@@ -103,6 +105,7 @@ export class Loop {
       commands: definition.commands,
       partition: definition.partition,
       followUps: dependencies.followUps,
+      cancelChecker: dependencies.cancelChecker,
       topics: new Set(Object.keys(definition.events?.topics ?? {})),
       home,
       backlog,

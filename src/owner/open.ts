@@ -10,6 +10,7 @@ import { Owner, type OwnerDependencies } from './owner.ts'
 import type { Queries } from './queries/query-service.ts'
 import { openQueues } from './command-queue/open.ts'
 import { type FollowUpDependencies, FollowUps } from './follow-ups/follow-ups.ts'
+import { CancelSampler, type FindNamed } from './follow-ups/missed-cancels.ts'
 import { Backlog } from './backlog/backlog.ts'
 import { openSuspects, type PreviousCrash } from './failures/suspects.ts'
 import { passEarlierFloors } from './tables/insert-times.ts'
@@ -17,8 +18,8 @@ import { passEarlierFloors } from './tables/insert-times.ts'
 export interface OpenOwnerOptions
   extends Omit<OwnerDependencies, 'home' | 'queries' | 'queues' | 'followUps' | 'resendWindowMs' | 'watchOnAgent'>,
     Pick<FollowUpDependencies, 'performRunner'> {
-  /** Receives `FollowUpInspection.idleUntil` of each new owner, with which a test of an app moves its clock. */
-  readonly onOpen?: ((idleUntil: () => number | null) => void) | undefined
+  /** Receives `FollowUpInspection.idleUntil` and the partition of each new owner, with which a test of an app moves its clock. */
+  readonly onOpen?: ((idleUntil: () => number | null, partition: number) => void) | undefined
   readonly openHome: OpenHome
   /** Called after home has been opened, so that the app's database files exist. */
   readonly openQueries: () => Promise<Queries>
@@ -34,7 +35,11 @@ export interface OpenOwnerOptions
   /** True if there are other nodes, which may have sent commands to a previous owner. */
   readonly hasOtherNodes: boolean
   /** Present for a partition. It reaches all partitions of the app, for the queries of `perform`, for follow-ups and for live queries. */
-  readonly allPartitions?: Required<Pick<FollowUpDependencies, 'ask' | 'deliver'> & Pick<OwnerDependencies, 'watchOnAgent'>> | undefined
+  readonly allPartitions?:
+    | (Required<Pick<FollowUpDependencies, 'ask' | 'deliver'> & Pick<OwnerDependencies, 'watchOnAgent'>> & {
+        readonly findNamed?: FindNamed
+      })
+    | undefined
 }
 
 /** Builds the options with which home is opened for an app. */
@@ -130,12 +135,16 @@ export async function openOwner({
       isFirst,
     )
     const resendWindowMs = isFirst ? 0 : unavailableMsMax
+    const findNamed = allPartitions?.findNamed
+    const count = partition?.count ?? 1
+    const cancelChecker =
+      findNamed && count > 1 ? (dependencies.cancelChecker ?? new CancelSampler(definition.name, count, findNamed)) : undefined
     const owner = new Owner(
-      { ...dependencies, home, queries, queues, followUps, resendWindowMs, watchOnAgent: allPartitions?.watchOnAgent },
+      { ...dependencies, home, queries, queues, followUps, cancelChecker, resendWindowMs, watchOnAgent: allPartitions?.watchOnAgent },
       backlog,
       counts,
     )
-    dependencies.onOpen?.(() => owner.followUpInspection.idleUntil())
+    dependencies.onOpen?.(() => owner.followUpInspection.idleUntil(), partition?.index ?? 0)
     return owner
   } catch (error) {
     await home.close()

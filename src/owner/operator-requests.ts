@@ -51,6 +51,7 @@ interface OperationsDependencies {
   readonly followUps: FollowUps
   readonly inspection: FollowUpInspection
   readonly history: HistoryInspection
+  readonly findNamed: Required<Operations>['findNamed']
 }
 
 export function ownerOperations({
@@ -63,6 +64,7 @@ export function ownerOperations({
   followUps,
   inspection,
   history,
+  findNamed,
 }: OperationsDependencies): Pick<Required<Operations>, OwnerOperationName> {
   const throwUnknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
@@ -91,6 +93,7 @@ export function ownerOperations({
     cancelFollowUp: (ref) => inspection.cancel(ref),
     allowPerform: () => inspection.allowPerform(),
     deliver: async (page) => (followUps.crossPartition ?? throwNoPartitions()).receive(page),
+    findNamed,
     agenda: (filter) => inspection.agenda(filter),
     latestCommands: (filter) => history.latest(filter),
     commandStory: (ref) => history.story(ref),

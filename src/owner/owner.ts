@@ -54,6 +54,7 @@ import type { Authenticator } from './authenticator.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { Performs } from './follow-ups/performs.ts'
+import { type CancelChecker, findNamedIn } from './follow-ups/missed-cancels.ts'
 import { WriteHealth } from './health/write-health.ts'
 import { HistoryInspection } from './history/inspect.ts'
 import { HistoryRecorder } from './history/recorder.ts'
@@ -95,6 +96,8 @@ export interface OwnerDependencies {
   readonly queries: Queries
   readonly queues: Queues
   readonly followUps: FollowUps
+  /** Looks for cancels that miss a follow-up in another partition. Tests of apps replace it. */
+  readonly cancelChecker?: CancelChecker | undefined
   /** Present for a partition. It passes a request to the agent of this node. */
   readonly watchOnAgent?: Link['watch'] | undefined
   /** Reports the owner's activity to the supervisor that monitors this process. Null if the process is not monitored. */
@@ -220,6 +223,7 @@ export class Owner implements Link {
       stalls,
       tenants,
       capacity: capacityMonitor,
+      cancelChecker: dependencies.cancelChecker,
       followUps: this.followUpInspection,
       writeHealth: this.#writeHealth,
       relay: dependencies.queues.relay,
@@ -254,6 +258,7 @@ export class Owner implements Link {
         }),
         relay: dependencies.queues.relay,
         healthChecks,
+        findNamed: (name) => findNamedIn(definition, home, name, followUps.now),
       }),
     }
     // Use separate timers, because the health probe and the expiry of outcomes wait for home and must not delay the other periodic tasks.

@@ -121,6 +121,7 @@ export class Agent implements RunningApp {
       ask: (message: QueryMessage) => this.ask(message),
       watchOnAgent: this.watch.bind(this),
       deliver: (page: FollowUpPage) => this.#deliver(page),
+      findNamed: (name: string) => this.operations.findNamed(name),
     }
     this.#options = options
     this.#membership = membership

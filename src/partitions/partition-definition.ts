@@ -1,5 +1,6 @@
 /** Derives the part of an app that one partition runs. To the owner, that part is an ordinary app with its own home. */
 import { basename, dirname, join } from 'node:path'
+import { cancelCommand } from '../app/cancel-command.ts'
 import type { Definition } from '../app/definition.ts'
 import { sharesTables } from '../app/partitioning.ts'
 import { partitionOfValue } from '../app/routing.ts'
@@ -37,6 +38,7 @@ export function definitionOf(app: Definition, appDataDir: string, partition: Par
   const definition: Definition = {
     ...app,
     partition,
+    commands: new Map([...app.commands, [cancelCommand.name, cancelCommand]]),
     databases: homeSchema === undefined ? databases : databases.map(withHome),
     options: { ...app.options, linkPort: linkPort === 0 ? 0 : linkPort + index },
     // Only the name of a schedule is the same in all versions of the app.

@@ -50,7 +50,7 @@ interface Running {
 }
 
 /** The dependencies that a test of an app can replace. */
-export type AppDependencies = Pick<OpenAppOptions, 'now' | 'wrapOpenHome' | 'performRunner' | 'onOpen'>
+export type AppDependencies = Pick<OpenAppOptions, 'now' | 'wrapOpenHome' | 'performRunner' | 'onOpen' | 'cancelChecker'>
 
 export class HeadraceApp implements App {
   readonly kind = 'headrace-app'

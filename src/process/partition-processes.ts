@@ -85,7 +85,7 @@ export function linkToAgent(path: string, metrics: () => Promise<string>): AllPa
   const link = localLink(path)
   link.metrics = metrics
   const { ask, watch, operations } = forward(() => link)
-  return { ask, watchOnAgent: watch, deliver: operations.deliver }
+  return { ask, watchOnAgent: watch, deliver: operations.deliver, findNamed: operations.findNamed }
 }
 
 function withPartition(log: Logger, partition: number): Logger {

@@ -1,4 +1,4 @@
-/** Tests `createTestApp` for apps with partitions. A test app runs one partition, which has all rows. */
+/** Tests `createTestApp` for apps with partitions. By default, a test app runs one partition, which has all rows. */
 import { expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { serverMissing } from '../dev-servers/binaries.ts'

@@ -3,10 +3,12 @@
  * the app stops. Any number of test apps can be created from one app definition.
  */
 import { join } from 'node:path'
+import { cancelCommand } from '../app/cancel-command.ts'
 import type { Command, InternalCommand } from '../app/command.ts'
 import type { App, Outcome } from '../app/contract.ts'
 import type { Definition } from '../app/definition.ts'
 import type { Perform } from '../app/perform.ts'
+import { partitionOfValue, routingValueOf } from '../app/routing.ts'
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import type { BatchRecord } from '../home/contract.ts'
 import { callPerform } from '../owner/follow-ups/perform-call.ts'
@@ -14,7 +16,9 @@ import { HeadraceApp } from '../process/define-app.ts'
 import { sqliteQueue } from '../queue/sqlite/engine.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
+import { checkOptions } from '../std/options/arguments.ts'
 import { checkNames } from '../std/options/bounds.ts'
+import { TestCancelChecker } from './cancel-checker.ts'
 import { withCommitListener } from './commit-listener.ts'
 import { TestClock } from './test-clock.ts'
 import { TestDatabases } from './databases/test-databases.ts'
@@ -49,6 +53,11 @@ export interface TestAppOptions {
    * must then work on both engines. Default: false.
    */
   readonly onSqlite?: boolean | undefined
+  /**
+   * If true, runs the partitions that the app declares, each with its own file or shard if the app has these. A cancel
+   * that misses a follow-up in another partition then fails the test. Default: false, so one partition has all rows.
+   */
+  readonly partitions?: boolean | undefined
 }
 
 export interface TestApp extends App {
@@ -58,14 +67,15 @@ export interface TestApp extends App {
   readonly events: readonly TestEvent[]
   /**
    * Returns one of the app's databases, so that the test can read and insert rows. Each call on the database runs in a
-   * separate transaction. Throws 'stopping' after `stop()`.
+   * separate transaction. If each partition has its own file or shard, `routingValue` selects the partition. Throws
+   * 'option-invalid' if that value is missing, and 'stopping' after `stop()`.
    */
-  database(handle: DatabaseHandle): Database
+  database(handle: DatabaseHandle, options?: { readonly routingValue?: string | number | boolean | undefined }): Database
   /**
    * Moves the app's clock forward by `ms` milliseconds. The clock stops at each time at which a follow-up, a retry of
    * `perform` or a schedule is due, until that work and everything that it sends without a delay has finished. So
    * `advance(0)` waits for the follow-ups that are due now. The timeout of a running `perform` passes in real time.
-   * Throws 'option-invalid' or 'stopping'.
+   * Throws 'option-invalid', 'stopping' or 'cancel-missed'.
    */
   advance(ms: number): Promise<void>
   /** Replaces the `perform` of a command in this test app, so that the test calls no outside service. Throws 'app-invalid'. */
@@ -73,7 +83,7 @@ export interface TestApp extends App {
     command: Command<Name, Input, Output, Result, Code> & InternalCommand<Performed>,
     perform: NoInfer<Perform<Output, Performed>>,
   ): void
-  /** Stops the app, and deletes all of its data. */
+  /** Stops the app, and deletes all of its data. Then throws 'cancel-missed', unless `advance` has already reported that cancel. */
   stop(): Promise<void>
 }
 
@@ -88,9 +98,9 @@ const retryMs = 1
  * 'engine-refused' if the account may not create databases.
  */
 export async function createTestApp(app: App, options: TestAppOptions = {}): Promise<TestApp> {
-  checkNames('createTestApp', options, ['now', 'servers', 'migrate', 'onSqlite'])
+  checkNames('createTestApp', options, ['now', 'servers', 'migrate', 'onSqlite', 'partitions'])
   const databases = await TestDatabases.create(app.definition, options)
-  const test = new RunningTestApp(testDefinitionOf(app.definition, databases), databases, options.now)
+  const test = new RunningTestApp(testDefinitionOf(app.definition, databases, options), databases, options.now)
   try {
     await test.start({ dataDir: databases.folder })
     return test
@@ -106,40 +116,62 @@ class RunningTestApp extends HeadraceApp implements TestApp {
   readonly events: TestEvent[]
   readonly #databases: TestDatabases
   readonly #clock: TestClock
+  readonly #cancelChecker: TestCancelChecker
   readonly #performs: Map<string, Perform<never, unknown, never>>
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The app of this test is stopped, and its databases are gone.'))
 
   constructor(definition: Definition, databases: TestDatabases, now: TestAppOptions['now']) {
     const [outcomes, events]: [Outcome[], TestEvent[]] = [[], []]
     const onCommit = (record: BatchRecord): void => {
-      outcomes.push(...record.outcomes.map(({ body }) => JSON.parse(body) as Outcome))
+      const decided = record.outcomes.map(({ body }) => JSON.parse(body) as Outcome)
+      outcomes.push(...decided.filter(({ command }) => command !== cancelCommand.name))
       for (const { topic, key, headers, body } of record.events)
         events.push({ topic, key, message: JSON.parse(body), headers: JSON.parse(headers) as TestEvent['headers'] })
     }
     const clock = new TestClock(now ?? Date.now)
     const performs = new Map<string, Perform<never, unknown, never>>()
+    const cancelChecker = new TestCancelChecker(async (name) => (await this.link.operations.findNamed?.(name)) ?? [])
+    const idleUntilByPartition: (() => number | null)[] = []
+    // All partitions are asked in one turn of the event loop, so no follow-up can move from one to another unseen.
+    clock.follow(() => {
+      const times = idleUntilByPartition.map((idleUntil) => idleUntil())
+      return cancelChecker.lookups === null && times.every((time) => time !== null) ? Math.min(...times) : null
+    })
     super(definition, {
       now: clock.now,
-      wrapOpenHome: (open) => withCommitListener(open, onCommit),
+      wrapOpenHome: (open) => withCommitListener(open, onCommit, () => cancelChecker.lookups),
       performRunner: (call, host) => callPerform(definition, call, host, performs.get(call.command)),
-      onOpen: (idleUntil) => clock.follow(idleUntil),
+      onOpen: (idleUntil, partition) => {
+        idleUntilByPartition[partition] = idleUntil
+      },
+      cancelChecker,
     })
     this.#clock = clock
+    this.#cancelChecker = cancelChecker
     this.#performs = performs
     this.outcomes = outcomes
     this.events = events
     this.#databases = databases
   }
 
-  database({ name }: DatabaseHandle): Database {
+  database({ name }: DatabaseHandle, options: Parameters<TestApp['database']>[1] = {}): Database {
     this.#lifetime.throwIfClosed()
-    const found = this.#databases.byName.get(name)
-    if (found === undefined) throw new HeadraceError('app-invalid', `The app '${this.name}' has no database '${name}'.`)
+    checkOptions('database()', options, ['routingValue'])
+    const parts = this.#databases.byName.get(name)
+    if (parts === undefined) throw new HeadraceError('app-invalid', `The app '${this.name}' has no database '${name}'.`)
+    const value = parts.length === 1 ? '' : routingValueOf('routingValue', '', options)
+    const found = value === null ? undefined : parts[partitionOfValue(value, parts.length)]
+    if (found === undefined)
+      throw new HeadraceError(
+        'option-invalid',
+        `Each partition has its own database '${name}'. Select one with database(handle, { routingValue }), and a non-empty string or a number.`,
+      )
     return found.open(this.#lifetime)
   }
 
-  advance(ms: number): Promise<void> {
-    return this.#clock.advance(ms)
+  async advance(ms: number): Promise<void> {
+    await this.#clock.advance(ms)
+    this.#cancelChecker.throwIfMissed()
   }
 
   replacePerform(command: { readonly name: string }, perform: Perform<never, unknown, never>): void {
@@ -148,27 +180,31 @@ class RunningTestApp extends HeadraceApp implements TestApp {
     this.#performs.set(command.name, perform)
   }
 
-  override stop(): Promise<void> {
-    return this.#lifetime.close(async () => {
+  override async stop(): Promise<void> {
+    await this.#lifetime.close(async () => {
       try {
+        if (this.#cancelChecker.lookups !== null) await this.#cancelChecker.lookups
         await super.stop()
       } finally {
         await this.#databases.drop()
       }
     })
+    this.#cancelChecker.throwIfMissed()
   }
 }
 
 /** Returns a copy of the app definition that uses the test's databases, and in which commands do not pass through a queue. */
-function testDefinitionOf(definition: Definition, { byName, folder }: TestDatabases): Definition {
+function testDefinitionOf(
+  definition: Definition,
+  { handles: databases, folder }: TestDatabases,
+  { partitions }: TestAppOptions,
+): Definition {
   const { events, options } = definition
-  const databases = [...byName.values()].map(({ handle }) => handle)
   return {
     ...definition,
     home: definition.home ?? databases.find(({ engine }) => engine === 'sqlite')?.name ?? null,
     databases,
-    // One partition has all rows, so that the test can read them through one connection.
-    partitions: 1,
+    partitions: partitions ? (definition.partitions ?? 1) : 1,
     // A node whose home is in PostgreSQL listens for other nodes. Test apps run in parallel, so they cannot share the app's port.
     options: { ...options, retryBaseMs: retryMs, retryMaxMs: retryMs, linkHost: '127.0.0.1', linkPort: 0 },
     queue: null,

@@ -7,7 +7,7 @@
  *   COUNTERS_APP    the name of the app
  *   EVENTS_TOPIC    Each increment emits an event to this topic.
  *   EVENTS_QUEUE    a Kafka URL or a SQLite file for the events. Default: the log of --queue.
- *   FEATURES        'perform' and 'greet' each add commands
+ *   FEATURES        'perform', 'greet' and 'timers' each add commands
  */
 import { accept, command, defineApp, followUp, query, table } from 'headrace'
 import { sqlite, sqliteQueue } from 'headrace/sqlite'
@@ -109,6 +109,15 @@ if (FEATURES.includes('perform')) {
   })
   const run = ({ input }) => accept(null, { send: [followUp(copy, input)] })
   commands.push(copy, command('copy.request', { ...byName, input: copyInput, run }))
+}
+
+if (FEATURES.includes('timers')) {
+  const set = ({ input: { name } }) => accept(null, { send: [followUp(credit, { name, payment: 'timer' }, { afterMs: 3_600_000, name })] })
+  const cancel = ({ input }) => accept(null, { cancel: input.cancel })
+  commands.push(
+    command('timer.set', { ...byName, run: set }),
+    command('timer.cancel', { ...byName, input: input.extend({ cancel: z.array(z.any()) }), run: cancel }),
+  )
 }
 
 async function eventQueue() {

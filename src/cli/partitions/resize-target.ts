@@ -1,4 +1,5 @@
 /** Gives a change of the number of partitions the app's routing, which `src/home` cannot import. */
+import { cancelCommand } from '../../app/cancel-command.ts'
 import type { Definition } from '../../app/definition.ts'
 import { routingRulesOf } from '../../app/partitioning.ts'
 import { checkRouting, partitionOfValue, routingValueIn } from '../../app/routing.ts'
@@ -11,7 +12,9 @@ export function resizeTargetOf(definition: Definition, count: number): ResizeTar
   return {
     count,
     rules: routingRulesOf(definition),
-    partitionOf(row, partitionBy) {
+    partitionOf(row, rule) {
+      // The layout stores only the rules of the app's own commands.
+      const partitionBy = row.command === cancelCommand.name ? cancelCommand.options.partitionBy : rule
       if (partitionBy === undefined) return `The app does not define its command '${row.command}'.`
       const value = routingValueIn(partitionBy, row)
       if (value === null) return `Its input has no ${partitionBy}, by which '${row.command}' is partitioned.`

@@ -20,6 +20,7 @@ import type { BatchHeartbeat } from './heartbeat.ts'
 import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
 import type { BatchFollowUps } from '../follow-ups/contract.ts'
+import type { CancelChecker } from '../follow-ups/missed-cancels.ts'
 import type { SentMessages } from './sent-messages.ts'
 import type { TableKnowledge } from '../live/table-knowledge.ts'
 import type { WriteRecorder } from '../live/write-recorder.ts'
@@ -61,6 +62,7 @@ export interface HandlerContext {
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly partition?: Partition | undefined
   readonly followUps: BatchFollowUps
+  readonly cancelChecker?: CancelChecker | undefined
   /** The topics that commands may emit events to. */
   readonly topics: ReadonlySet<string>
   readonly heartbeats: Pick<BatchHeartbeat, 'alive'>

@@ -153,6 +153,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     crashPoint('apply.before-commit')
     const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record })
     logRecord?.committed()
+    results.sent.checkCancels()
     crashPoint('acknowledge.before')
     if (contention.isActive) contention.afterCommit()
 

@@ -4,10 +4,12 @@
  */
 import type { Accepted, AnyCommand } from '../../app/command.ts'
 import { type Limits, limitTable } from '../../app/options.ts'
+import { byTenant } from '../../app/routing.ts'
 import type { StoredEvent } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
+import type { CancelChecker } from '../follow-ups/missed-cancels.ts'
 import { type Sends, sendsOf } from '../follow-ups/send.ts'
 import { CommandsFailed, type Failure } from './commands-failed.ts'
 import { storedEvents } from './events.ts'
@@ -17,6 +19,8 @@ interface SentMessagesContext {
   readonly limits: Limits
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly partition?: Partition | undefined
+  /** Present if the app has several partitions. */
+  readonly cancelChecker?: CancelChecker | undefined
   readonly topics: ReadonlySet<string>
   readonly followUps: { now(): number }
   readonly heartbeats: Pick<BatchHeartbeat, 'alive'>
@@ -25,6 +29,8 @@ interface SentMessagesContext {
 interface Sent {
   readonly events: readonly StoredEvent[]
   readonly sends: Sends | null
+  /** The names that the command cancels without a routing value. */
+  readonly plainCancels: readonly string[]
   readonly bytes: number
 }
 
@@ -66,7 +72,7 @@ export class SentMessages {
         'send-too-large',
         `The follow-ups and events of command '${entry.command}' have more than ${this.#bytesMax} bytes (sendBytesMax).`,
       )
-    this.#byCommand.set(command, { events, sends, bytes })
+    this.#byCommand.set(command, { events, sends, plainCancels: [...(cancel ?? [])], bytes })
     this.#count(sends, 1)
     this.#bytes += bytes
     this.#hasOverflowed = this.#bytes > this.#bytesMax
@@ -104,6 +110,17 @@ export class SentMessages {
       if (error !== undefined) failures.push({ command, error })
     }
     if (failures.length > 0) throw new CommandsFailed(failures)
+  }
+
+  /** Call this right after the commit. */
+  checkCancels(): void {
+    const { cancelChecker, partition } = this.#context
+    if (cancelChecker === undefined || partition === undefined) return
+    for (const [{ entry, definition }, { plainCancels: names }] of this.#byCommand) {
+      if (names.length === 0) continue
+      const isByTenant = definition?.options.partitionBy === byTenant
+      cancelChecker.check({ command: entry.command, tenant: entry.tenant, isByTenant, partition: partition.index, names })
+    }
   }
 
   events(): StoredEvent[] {

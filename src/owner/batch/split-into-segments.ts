@@ -5,7 +5,12 @@
  *
  * A command joins the first segment of its kind that is not earlier than the last segment that contains its key. All
  * segments run in one transaction.
+ *
+ * A cancel from another partition cannot know the key of the command that sends the follow-up. So the commands with
+ * the routing value of such a cancel also keep their order among themselves.
  */
+import { cancelCommand } from '../../app/cancel-command.ts'
+import { byTenant, routingPrefixOf } from '../../app/routing.ts'
 import type { Command } from '../command.ts'
 
 export function isBatchedWithTables({ definition }: Command): boolean {
@@ -20,6 +25,9 @@ export function isBatchedWithTables({ definition }: Command): boolean {
  */
 const kindOf = (command: Command): string => (isBatchedWithTables(command) ? '' : command.entry.command)
 
+const routingOf = ({ entry, definition }: Command): string =>
+  routingPrefixOf(definition?.options.partitionBy === byTenant ? entry.tenant : entry.key)
+
 export function segmentsOf(commands: readonly Command[]): Command[][] {
   const segments: Command[][] = []
   /**
@@ -28,10 +36,13 @@ export function segmentsOf(commands: readonly Command[]): Command[][] {
    */
   const indexesByKind = new Map<string, number[]>()
   const lastOfKey = new Map<string, number>()
+  const lastOfRouting = new Map<string, number>()
+  for (const item of commands) if (item.entry.command === cancelCommand.name) lastOfRouting.set(routingOf(item), 0)
   for (const item of commands) {
     const { key } = item.entry
     const kind = kindOf(item)
-    const earliest = lastOfKey.get(key) ?? 0
+    const last = lastOfRouting.size === 0 ? undefined : lastOfRouting.get(routingOf(item))
+    const earliest = Math.max(lastOfKey.get(key) ?? 0, last ?? 0)
     let indexes = indexesByKind.get(kind)
     if (indexes === undefined) {
       indexes = []
@@ -44,6 +55,7 @@ export function segmentsOf(commands: readonly Command[]): Command[][] {
     }
     segments[index]?.push(item)
     lastOfKey.set(key, index)
+    if (last !== undefined) lastOfRouting.set(routingOf(item), index)
   }
   return segments
 }

@@ -111,6 +111,11 @@ export class CrossPartition {
     return !this.#isStateStored || this.#incoming.size > 0 || this.#delivered.length > 0
   }
 
+  /** True while a target has not confirmed a page. */
+  get isDelivering(): boolean {
+    return this.#busyTargets.size > 0
+  }
+
   /** Resolves when a commit has stored the page. Throws 'stopping', or 'not-ready' while the count of partitions is changing. */
   async receive(page: FollowUpPage): Promise<void> {
     const { partition, lifetime, wake } = this.#dependencies

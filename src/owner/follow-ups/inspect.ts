@@ -207,6 +207,7 @@ export class FollowUpInspection {
     const isRetrying = [...backlog.blocked()].some(
       ({ key, retryAt, parked }) => retryAt !== null && parked > 0 && !followUps.placeholders.waitingKeys.has(key),
     )
+    if (followUps.crossPartition?.isDelivering === true) return null
     return !backlog.isIdle || followUps.performs.isRunning || isRetrying ? null : followUps.nextDueAt(followUps.now())
   }
 

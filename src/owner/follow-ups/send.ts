@@ -2,16 +2,20 @@
  * Validates what a command sends and cancels, and converts its follow-ups to their stored form. A follow-up is checked
  * as if it were due now, so that a mistake fails the sending command instead of a command that runs days later.
  */
+import { cancelCommand } from '../../app/cancel-command.ts'
+import { keyBytesMax } from '../../app/command-key.ts'
 import type { Accepted, AnyCommand } from '../../app/command.ts'
-import type { FollowUp } from '../../app/follow-up.ts'
+import type { FollowUp, RoutedCancel } from '../../app/follow-up.ts'
 import { serializeInput } from '../../app/input-json.ts'
 import type { Limits } from '../../app/options.ts'
-import { byTenant, partitionOfValue, routingPrefixOf, routingValueIn } from '../../app/routing.ts'
+import { byTenant, partitionOfValue, routingPrefixOf, routingValueIn, routingValueOf } from '../../app/routing.ts'
 import type { Entry } from '../../home/contract.ts'
 import { applyLane, type FollowUpFailure, outgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { describeType } from '../../std/options/arguments.ts'
+import { findUnknownName } from '../../std/options/option-names.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
 import { type ValidatedCommand, validateAs } from '../admission/validate.ts'
 import { callerId, derivedIdPrefix } from '../outcome.ts'
@@ -36,6 +40,7 @@ export interface NewFollowUp {
 /** What one command sends and cancels. */
 export interface Sends {
   readonly followUps: readonly NewFollowUp[]
+  /** The names to remove in this partition. A cancel for another partition is among the follow-ups. */
   readonly cancel: readonly string[]
   readonly bytes: number
   /** The validations that asynchronous schemas have not finished yet. Each resolves with its error, or with null. */
@@ -61,7 +66,7 @@ export const laneOf = ({ name, perform }: AnyCommand, performed?: string): strin
 export const isRefusal = (error: unknown): error is HeadraceError => HeadraceError.is(error) && error.status < 500
 
 /** Throws 'follow-up-invalid'. If a schema itself fails, throws the schema's error. */
-export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unknown>, context: SendContext): Sends {
+export function sendsOf(entry: Entry, { send = [], cancel = [], routedCancels = [] }: Accepted<unknown>, context: SendContext): Sends {
   const { commands, limits, now } = context
   const invalid = (problem: string): HeadraceError => new HeadraceError('follow-up-invalid', `Command '${entry.command}' ${problem}`)
   if (!Array.isArray(send)) throw invalid('must send a list: send: [followUp(command, input)].')
@@ -71,10 +76,26 @@ export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unkno
   const { tenant, caller, traceparent } = entry
   const cause = { command: entry.command, id: callerId(entry.id), position: entry.position }
   const partitionBy = commands.get(entry.command)?.options.partitionBy
-  const idPrefix = send.length === 0 ? '' : derivedIdPrefix(entry, partitionBy)
+  const idPrefix = send.length + routedCancels.length === 0 ? '' : derivedIdPrefix(entry, partitionBy)
   const callerBytes = Buffer.byteLength(caller)
   const followUps: NewFollowUp[] = []
   const validations: Promise<unknown>[] = []
+  const cancelHere = [...cancel]
+  for (const [index, given] of routedCancels.entries()) {
+    if (bytes > context.bytesMax) break
+    const routingValue = routingValueOfCancel(given, invalid)
+    const { name } = given
+    bytes += nameBytesOf(name, 'cancels', invalid)
+    const lane = outgoingLaneOf(routingValue, context.partition)
+    if (lane === null) {
+      cancelHere.push(name)
+      continue
+    }
+    const [id, input] = [`${idPrefix}.cancel.${index}`, JSON.stringify({ name, routingValue })]
+    const row = { lane, due: 0, command: cancelCommand.name, tenant, id, caller, input, traceparent, cause, dueAt: now, links: 0 }
+    bytes += overheadBytes + Buffer.byteLength(routingValue) + callerBytes
+    followUps.push({ row, checked: validateAs(cancelCommand, limits, row) as ValidatedCommand })
+  }
   for (const [index, given] of (send as readonly FollowUp[]).entries()) {
     if (bytes > context.bytesMax) break
     if (given?.kind !== 'follow-up' || given.command?.kind !== 'command')
@@ -128,7 +149,22 @@ export function sendsOf(entry: Entry, { send = [], cancel = [] }: Accepted<unkno
       throw refusalOf(error)
     }
   }
-  return { followUps, cancel: [...cancel], bytes, validations }
+  return { followUps, cancel: cancelHere, bytes, validations }
+}
+
+/** The value is checked also without partitions, so that a mistake shows before the app gets them. It becomes the key of the cancel. */
+function routingValueOfCancel(cancel: RoutedCancel, invalid: (problem: string) => HeadraceError): string {
+  const unknown = findUnknownName(cancel, ['name', 'routingValue'])
+  if (unknown !== undefined)
+    throw invalid(`cancels an object with the field ${JSON.stringify(unknown.slice(0, 80))}. Use a name, or { name, routingValue }.`)
+  const given = cancel.routingValue
+  const isNonFinite = typeof given === 'number' && !Number.isFinite(given)
+  const value = isNonFinite ? null : routingValueOf('routingValue', '', cancel)
+  if (value !== null && Buffer.byteLength(value) <= keyBytesMax && isStorable(value)) return value
+  const found = typeof given === 'string' ? `a string of ${Buffer.byteLength(given)} bytes` : isNonFinite ? given : describeType(given)
+  throw invalid(
+    `cancels with a routingValue that is ${found}. It must be a finite number, a boolean, or a string of 1 to ${keyBytesMax} bytes without a zero character or an unpaired surrogate.`,
+  )
 }
 
 /** Returns the lane for a follow-up that belongs to another partition, and otherwise null. */

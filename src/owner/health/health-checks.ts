@@ -12,6 +12,7 @@ import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import { costFindings } from '../costs/cost-diagnostics.ts'
 import type { CostHistory } from '../costs/recent-command-costs.ts'
 import type { FollowUpInspection } from '../follow-ups/inspect.ts'
+import type { CancelChecker } from '../follow-ups/missed-cancels.ts'
 import { followUpProblems } from './follow-up-diagnostics.ts'
 import { findLockHolders } from './database-probes.ts'
 import type { BlockedTopic } from '../../queue/outbox/relay.ts'
@@ -59,6 +60,7 @@ export interface HealthCheckSources {
   readonly writeHealth: Pick<WriteHealth, 'diskFullError' | 'unavailableServers'>
   readonly relay: Pick<EventRelay, 'held'>
   readonly followUps: Pick<FollowUpInspection, 'metrics' | 'failingPerforms'>
+  readonly cancelChecker?: Pick<CancelChecker, 'findings'> | undefined
   readonly log?: Pick<CommandLog, 'problem'> | null
 }
 
@@ -88,6 +90,7 @@ export class HealthChecks {
     if (lacks('blocked-keys', 'held-row')) found.push(finding('blocked-keys', 'ok', 'None.'))
     if (lacks('tenants')) found.push(tenantsFinding(tenants.read(namedMax)))
     found.push(...(await missingIndexes), ...costFindings(costHistory.read(), commands), this.#sources.capacity.sustainableRateFinding)
+    found.push(...(this.#sources.cancelChecker?.findings ?? []))
     const read = await deadLetters
     return [...found, ...eventFindings(relay.held, 'answer' in read ? read.answer.events : null), ...deadLetterFindings(read)]
   }

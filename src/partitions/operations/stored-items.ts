@@ -63,6 +63,8 @@ export function storedItemOperations(owners: Owners, mayHaveMoved: boolean) {
     },
     followUp: (ref) => atFollowUp(ref, (owner) => owner.followUp(ref)),
     cancelFollowUp: (ref) => atFollowUp(ref, (owner) => owner.cancelFollowUp(ref), change),
+    findNamed: async (name) =>
+      (await Promise.all(owners.askEach((owner) => owner.findNamed(name)).map((each) => each.catch(() => [])))).flat(),
     allowPerform: async () => void (await owners.askAll((owner) => owner.allowPerform(), change)),
     agenda: async (filter) => mergeAgendas(await owners.askAll((owner) => owner.agenda(filter)), filter.limit),
   } satisfies Partial<Operations>

@@ -183,6 +183,12 @@ export const errorTable = Object.freeze({
     "A follow-up was rejected, and its command has onRejected: 'dead-letter'",
     'Remove the reason for the rejection and run headrace dlq redrive, or undo the earlier steps and drop the dead letter.',
   ),
+  'cancel-missed': entry(
+    500,
+    false,
+    'In a test app, a cancel did not reach a follow-up in another partition',
+    'Name the routing value of the follow-up: cancel: [{ name, routingValue }].',
+  ),
   'follow-up-cycle': entry(
     500,
     false,

@@ -29,4 +29,6 @@ export interface ScratchServer {
   drop(name: string): Promise<void>
   /** Returns a handle with the name and the options of `original`, which reaches no database except the one at `url`. */
   handleAt(url: string, original: DatabaseHandle): ParticipantHandle
+  /** Like `handleAt`, with one shard at each URL. Absent if the engine has no shards. */
+  shardsAt?(urls: readonly string[], original: DatabaseHandle): ParticipantHandle
 }

@@ -62,6 +62,7 @@ export function postgresServer(serverUrl: string): ScratchServer {
         maxMs: dropPauseMs,
       }),
     handleAt: (url, { name, options }) => postgres(name, { ...options, url, urls: undefined, pool: undefined }),
+    shardsAt: (urls, { name, options }) => postgres(name, { ...options, url: undefined, urls, pool: undefined }),
   }
 }
 

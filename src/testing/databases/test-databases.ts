@@ -9,10 +9,12 @@ import { rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Definition } from '../../app/definition.ts'
+import { shardsOf, sharesTables } from '../../app/partitioning.ts'
 import { serverDatabaseOf } from '../../databases/server-database.ts'
 import type { DatabaseHandle } from '../../databases/contract.ts'
+import { partitionFolderOf } from '../../home/sqlite/partition-layout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { checkNames } from '../../std/options/bounds.ts'
+import { checkBoolean, checkNames } from '../../std/options/bounds.ts'
 import { makeTemporaryFolder } from '../../std/os/private-files.ts'
 import type { ScratchServer, TestDatabase } from './contract.ts'
 import { nextScratchName } from './scratch-databases.ts'
@@ -24,6 +26,7 @@ interface Options {
   readonly servers?: Readonly<Record<string, string | undefined>> | undefined
   readonly migrate?: ((url: string, name: string) => unknown) | undefined
   readonly onSqlite?: boolean | undefined
+  readonly partitions?: boolean | undefined
 }
 
 /** The engines are imported on demand, so that a test loads only the client libraries that its app uses. */
@@ -35,8 +38,10 @@ const serverEngines: Readonly<Record<string, (url: string) => Promise<ScratchSer
 export class TestDatabases {
   /** The test app's data directory. */
   readonly folder = makeTemporaryFolder(join(tmpdir(), 'headrace-test-'))
-  /** The replacement for each of the app's databases, in the app's order. */
-  readonly byName = new Map<string, TestDatabase>()
+  /** The handles that the test app uses in place of the app's own handles. */
+  readonly handles: DatabaseHandle[] = []
+  /** The replacements for each of the app's databases: one for each partition, or one that has all rows. */
+  readonly byName = new Map<string, readonly TestDatabase[]>()
   readonly #drops: (() => Promise<void>)[] = []
 
   static async create(definition: Definition, options: Options): Promise<TestDatabases> {
@@ -54,25 +59,36 @@ export class TestDatabases {
 
   /** Deletes all data. If one scratch database cannot be dropped, still drops the other databases, and then throws. */
   async drop(): Promise<void> {
-    const closed = await Promise.allSettled([...this.byName.values()].map(async (database) => database.close()))
+    const closed = await Promise.allSettled([...this.byName.values()].flat().map(async (database) => database.close()))
     const dropped = await Promise.allSettled(this.#drops.map((drop) => drop()))
     rmSync(this.folder, { recursive: true, force: true })
     for (const result of [...closed, ...dropped]) if (result.status === 'rejected') throw result.reason
   }
 
-  async #replaceAll(definition: Definition, { servers = {}, migrate }: Options): Promise<void> {
+  async #replaceAll(definition: Definition, { servers = {}, migrate, partitions = false }: Options): Promise<void> {
+    const count = partitions ? (definition.partitions ?? 1) : 1
     // Handles that refer to the same database also share a scratch database.
     const scratchUrls = new Map<unknown, string>()
     for (const handle of definition.databases) {
+      const parts: TestDatabase[] = []
+      this.byName.set(handle.name, parts)
       const serverUrl = servers[handle.engine]
       const server = serverUrl === undefined ? undefined : await serverEngines[handle.engine]?.(serverUrl)
       if (server === undefined) {
-        this.byName.set(handle.name, inSqliteFile(handle, this.folder))
+        for (let index = 0; index < count; index++)
+          parts.push(inSqliteFile(handle, count === 1 ? this.folder : partitionFolderOf(this.folder, index)))
+        this.handles.push((parts[0] as TestDatabase).handle)
         continue
       }
-      const url = scratchUrls.get(serverDatabaseOf(handle)) ?? (await this.#createScratch(server, handle, migrate))
-      scratchUrls.set(serverDatabaseOf(handle), url)
-      this.byName.set(handle.name, await onServer(server.handleAt(url, handle), definition))
+      const shards = count === 1 ? undefined : shardsOf([handle])
+      const urls: string[] = []
+      for (const original of shards ?? [handle]) {
+        const url = scratchUrls.get(serverDatabaseOf(original)) ?? (await this.#createScratch(server, handle, migrate))
+        scratchUrls.set(serverDatabaseOf(original), url)
+        urls.push(url)
+        parts.push(await onServer(server.handleAt(url, handle), definition))
+      }
+      this.handles.push((shards && server.shardsAt?.(urls, handle)) ?? (parts[0] as TestDatabase).handle)
     }
   }
 
@@ -86,12 +102,20 @@ export class TestDatabases {
   }
 }
 
-function checkOptions({ databases }: Definition, { servers = {}, migrate, onSqlite = false }: Options): void {
+function checkOptions(
+  { databases, partitions: count = 1 }: Definition,
+  { servers = {}, migrate, onSqlite = false, partitions = false }: Options,
+): void {
   const invalid = (message: string): HeadraceError => new HeadraceError('option-invalid', message)
   if (typeof servers !== 'object' || servers === null)
     throw invalid("The option 'servers' of createTestApp must be an object, such as { postgres: url }.")
   checkNames("The option 'servers' of createTestApp", servers, Object.keys(serverEngines))
   if (migrate !== undefined && typeof migrate !== 'function') throw invalid("The option 'migrate' of createTestApp must be a function.")
+  checkBoolean("The option 'partitions' of createTestApp", partitions)
+  if (partitions && count > 1 && sharesTables(databases) && servers['postgres'] === undefined)
+    throw invalid(
+      "The app's partitions share their PostgreSQL tables, which SQLite files cannot do. With partitions: true, pass { servers: { postgres: url } } to createTestApp.",
+    )
   const unplaced = databases.find(({ engine }) => engine !== 'sqlite' && servers[engine] === undefined)
   if (unplaced === undefined || onSqlite) return
   const { name, engine } = unplaced
