@@ -70,16 +70,28 @@ export interface DeadLetterBox {
 
 /** The stored follow-ups of an app, as `headrace scheduled` shows them. */
 export interface FollowUpBox {
-  /** Lists follow-ups in order of number, after the number `after`. The default `limit` is 100. */
+  /** Lists follow-ups in order of number, after the number `after`. The default `limit` is 100. The filters must match exactly. */
   list(options?: {
     readonly after?: number | undefined
     readonly limit?: number | undefined
     readonly command?: string | undefined
+    readonly key?: string | undefined
+    readonly name?: string | undefined
   }): Promise<FollowUpList>
   /** Throws 'follow-up-unknown'. */
   get(ref: FollowUpRef): Promise<FollowUpView>
   /** Removes a follow-up, so that it is not applied, and returns it. Throws 'follow-up-unknown' or 'follow-up-started'. */
   cancel(ref: FollowUpRef): Promise<FollowUpView>
+  /**
+   * Makes the next call of a failing `perform` due now, and returns the follow-up as it was. The call counts as an
+   * attempt. Throws 'follow-up-unknown', 'follow-up-not-failing' or 'follow-up-running'.
+   */
+  retry(ref: FollowUpRef): Promise<FollowUpView>
+  /**
+   * Ends the attempts of a failing `perform`, as if they were used up: the command's `onPerformFailed` runs, or the
+   * follow-up becomes a dead letter. The service may have done the work. Returns and throws like `retry`.
+   */
+  giveUp(ref: FollowUpRef): Promise<FollowUpView>
   /** Lets `perform` be called although home is a restored or moved copy. */
   allowPerform(): Promise<void>
 }

@@ -67,7 +67,7 @@ export interface StoredFollowUp extends FollowUpOrigin {
   /** The time of the commit that stored the row, in milliseconds since 1970. */
   readonly storedAt?: number | undefined
   readonly command: string
-  /** The key at the time of the send, or of the last call. A follow-up that is validated before it is admitted gets its key anew. */
+  /** The key at the time of the send, or of the last call. Operators search for it. The owner uses it only if it cannot validate the follow-up. */
   readonly key?: string | undefined
   readonly tenant: string
   /** The id that the handlers receive, without the command name and the tenant. */
@@ -145,7 +145,24 @@ export interface FollowUpFilter {
   readonly limit: number
   readonly name?: string | undefined
   readonly command?: string | undefined
+  readonly key?: string | undefined
 }
+
+/** No index has the command or the key, so a search for them reads one range of numbers at a time. */
+export interface RangeFilter extends FollowUpFilter {
+  /** The last number of the range, from `rangeEnd`. */
+  readonly until?: number | undefined
+}
+
+/** A range ends with the row with which it reaches one of these limits. */
+export const rangeRowsMax = 2_000
+export const rangeBytesMax = 2 * 1024 ** 2
+
+/**
+ * Returns the text that the stored JSON of a row contains exactly if the row has this key. No nested object has a member
+ * `key`, and an input cannot imitate one, because it is stored as a string with escaped quotes.
+ */
+export const keyMemberOf = (key: string | undefined): string | null => (key === undefined ? null : `"key":${JSON.stringify(key)}`)
 
 /** The maximum stored size of the rows on one page for an operator. The row that reaches it is the last one. */
 export const listedBytesMax = 4 * 1024 ** 2
@@ -159,7 +176,9 @@ export interface FollowUpStore {
   due(page: DuePage): Promise<DueFollowUps>
   /** Counts the rows that `due` would return without a size limit. */
   countDue(page: Omit<DuePage, 'bytesMax'>): Promise<number>
-  list(filter: FollowUpFilter): Promise<StoredFollowUp[]>
+  list(filter: RangeFilter): Promise<StoredFollowUp[]>
+  /** Returns the last number of the range that begins after this number, or null if no row follows. */
+  rangeEnd(after: number): Promise<number | null>
   /** Commits changes outside of a batch. `position` is the highest position that has been assigned so far. */
   change(changes: FollowUpChanges, position: number): Promise<void>
 }

@@ -16,12 +16,11 @@
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'
-import type { FollowUpFilter } from '../home/follow-up-contract.ts'
 import type { Layout, PartitionStatus } from '../home/partition-contract.ts'
 import type { DeadItem } from '../queue/outbox/feed-contract.ts'
 import type { AttentionRequest, AttentionResult, ComponentGroup } from './attention-contract.ts'
 import type { Finding } from './doctor-report-contract.ts'
-import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpView } from './follow-up-contract.ts'
+import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpSearch, FollowUpView } from './follow-up-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
 import type { Activity, CommandFilter, CommandPage, CommandStory } from './history-contract.ts'
 import type { FollowUpPage, NamedFollowUp, PartitionView, Routes } from './partition-contract.ts'
@@ -315,11 +314,18 @@ export interface Operations {
   /** Discards a dead event. Throws 'dead-letter-unknown'. */
   dropEvent?(position: number): Promise<void>
   /** Lists stored follow-ups, and the app's schedules. Throws 'option-invalid'. */
-  followUps?(filter: FollowUpFilter): Promise<FollowUpList>
+  followUps?(filter: FollowUpSearch): Promise<FollowUpList>
   /** Returns a stored follow-up. Throws 'follow-up-unknown'. */
   followUp?(ref: FollowUpRef): Promise<FollowUpView>
   /** Removes a follow-up, so that it is not applied, and returns it. Throws 'follow-up-unknown' or 'follow-up-started'. */
   cancelFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
+  /**
+   * Makes the next call of a failing `perform` due now, and returns the follow-up as it was. Throws 'follow-up-unknown',
+   * 'follow-up-not-failing' or 'follow-up-running'.
+   */
+  retryFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
+  /** Ends the attempts of a failing `perform`, as if they were used up. Returns and throws like `retryFollowUp`. */
+  giveUpFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
   /** Lets `perform` be called although home is a restored or moved copy. */
   allowPerform?(): Promise<void>
   /** Lists what is due, in order of time. Throws 'option-invalid'. */
@@ -429,6 +435,8 @@ const operationTable = {
   followUps: { by: 'owner' },
   followUp: { by: 'owner' },
   cancelFollowUp: { by: 'owner', once: true },
+  retryFollowUp: { by: 'owner', once: true },
+  giveUpFollowUp: { by: 'owner', once: true },
   allowPerform: { by: 'owner' },
   agenda: { by: 'owner' },
   latestCommands: { by: 'owner' },

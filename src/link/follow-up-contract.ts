@@ -1,5 +1,5 @@
 /** What operators see of follow-ups and schedules. */
-import type { FollowUpCause, FollowUpFailure } from '../home/follow-up-contract.ts'
+import type { FollowUpCause, FollowUpFailure, FollowUpFilter } from '../home/follow-up-contract.ts'
 
 /** Identifies a stored follow-up. */
 export type FollowUpRef = { readonly number: number } | { readonly name: string }
@@ -9,6 +9,8 @@ export interface FollowUpView {
   readonly number: number
   readonly name: string | null
   readonly command: string
+  /** The key at the time of the send. Absent if no key was stored, or if the owner runs 0.4.0. */
+  readonly key?: string
   readonly tenant: string
   readonly id: string
   /** The input as JSON text. */
@@ -26,7 +28,7 @@ export interface FollowUpView {
   /** The number of failed calls of `perform`. */
   readonly attempts: number
   readonly lastFailure: FollowUpFailure | null
-  /** The time of the next call after a failed one, in milliseconds since 1970. */
+  /** The time of the next call after a failed one, in milliseconds since 1970. Null while a call runs, and after the last call. */
   readonly retryAt: number | null
   /** Present while the follow-up is on its way to another partition. The value is that partition. */
   readonly target?: number
@@ -41,9 +43,20 @@ export interface ScheduleView {
   readonly nextAt: number | null
 }
 
+/** Selects follow-ups. A name, a command and a key must match exactly. */
+export interface FollowUpSearch extends FollowUpFilter {
+  /** If true, a long search returns the matches that it has found so far, possibly none. The caller continues with `next`. */
+  readonly isPartial?: boolean | undefined
+}
+
 export interface FollowUpList {
-  /** One page, in order of number. A page with large inputs may be shorter than its limit. Only an empty page is the last. */
+  /**
+   * One page, in order of number. A page with large inputs may be shorter than its limit. Unless the search is partial,
+   * an empty page is the last.
+   */
   readonly followUps: readonly FollowUpView[]
+  /** The `after` of the next page, or null if this page is the last. Absent if the owner runs 0.4.0. */
+  readonly next?: number | null
   /** The number of all stored follow-ups, regardless of the filter. */
   readonly total: number
   readonly schedules: readonly ScheduleView[]

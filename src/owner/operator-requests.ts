@@ -91,6 +91,8 @@ export function ownerOperations({
     followUps: (filter) => inspection.list(filter),
     followUp: (ref) => inspection.show(ref),
     cancelFollowUp: (ref) => inspection.cancel(ref),
+    retryFollowUp: (ref) => inspection.retry(ref),
+    giveUpFollowUp: (ref) => inspection.giveUp(ref),
     allowPerform: () => inspection.allowPerform(),
     deliver: async (page) => (followUps.crossPartition ?? throwNoPartitions()).receive(page),
     findNamed,

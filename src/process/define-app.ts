@@ -16,6 +16,7 @@ import { noCounts, type Readers } from '../home/contract.ts'
 import { openReaders } from '../home/open-query-readers.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
 import type { CommandMessage, Link, NodeAddress, QueryMessage, Settled, Taken } from '../link/contract.ts'
+import { readPage } from '../link/follow-up-pages.ts'
 import { forward } from '../link/forward.ts'
 import { withTracing } from '../link/tracing.ts'
 import { abortable } from '../owner/abortable-wait.ts'
@@ -93,12 +94,14 @@ export class HeadraceApp implements App {
     }
     this.followUps = {
       list: async (options = {}) => {
-        checkNames('followUps.list()', options, ['after', 'limit', 'command'])
-        const { after = 0, limit = 100, command } = options
-        return link.operations.followUps({ after, limit, command })
+        checkNames('followUps.list()', options, ['after', 'limit', 'command', 'key', 'name'])
+        const { after = 0, limit = 100, command, key, name } = options
+        return readPage({ after, limit, command, key, name }, link.operations.followUps)
       },
       get: link.operations.followUp,
       cancel: link.operations.cancelFollowUp,
+      retry: link.operations.retryFollowUp,
+      giveUp: link.operations.giveUpFollowUp,
       allowPerform: link.operations.allowPerform,
     }
   }

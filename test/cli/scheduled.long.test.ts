@@ -100,3 +100,30 @@ test('a restored app reports that perform is paused, and calls perform once an o
   await expect.poll(followUps, polling).toMatchObject([{ command: 'hold.expire' }])
   expect(await checks()).not.toContain('perform-paused')
 })
+
+test('finds the failing calls of a key, and retries or gives up one call or all calls of a command', async () => {
+  const { downFile, run, send, followUps, deadLetters } = await startTickets(temporaryFolder())
+  const attempts = async () => (await followUps()).map((followUp) => followUp.attempts)
+  writeFileSync(downFile, '')
+  for (const id of ['a', 'b', 'c']) await send(id, 'mail.send')
+  await send('later', 'mail.send', { afterMs: 3_600_000 })
+  await expect.poll(attempts, polling).toEqual([1, 1, 1, 0])
+  const [first, , , later] = (await followUps()).map(({ number }) => String(number)) as [string, string, string, string]
+
+  expect((await run('scheduled', 'ls', '--key', 'A17')).stdout).toMatch(/^ +2 +mail\.send +failed 1× +in .* A17 +–$/m)
+  expect((await run('scheduled', 'ls', '--key', 'A1')).stdout).toBe('No follow-up matches. 4 follow-ups are stored.\n')
+  expect((await run('scheduled', 'show', first)).stdout).toMatch(/^ +key +A17$/m)
+  for (const args of [[], ['--all'], ['--command', 'mail.send'], [first, '--all', '--command', 'mail.send']])
+    expect(await run('scheduled', 'give-up', ...args)).toMatchObject({ code: 2 })
+
+  expect(await run('scheduled', 'retry', later, first)).toMatchObject({
+    code: 1,
+    stdout: expect.stringMatching(/^The follow-up \d+ has no failed call.*\n2 {2}mail\.send is due now\n$/) as string,
+  })
+  await expect.poll(attempts, polling).toEqual([2, 1, 1, 0])
+  expect((await run('scheduled', 'retry', '--all', '--command', 'mail.send')).stdout).toContain("Retrying 3 calls of 'mail.send'.")
+  await expect.poll(attempts, polling).toEqual([3, 2, 2, 0])
+  expect((await run('scheduled', 'give-up', '--all', '--command', 'hold.expire')).stdout).toBe("No call of 'hold.expire' is failing.\n")
+  expect((await run('scheduled', 'give-up', '--all', '--command', 'mail.send')).stdout).toContain("Gave up 3 calls of 'mail.send'.")
+  await expect.poll(deadLetters, polling).toHaveLength(3)
+})

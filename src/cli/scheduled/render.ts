@@ -3,13 +3,18 @@ import type { FollowUpDocument, FollowUpListDocument } from '../../edge/routes/f
 import type { ScheduleView } from '../../link/follow-up-contract.ts'
 import { formatCount, formatDuration, pluralize } from '../../std/text/format.ts'
 import { causeFields, printFields, printValue } from '../shell/details.ts'
-import { formatTable, type Terminal } from '../shell/terminal.ts'
+import { formatTable, type Terminal, truncateText } from '../shell/terminal.ts'
+import type { Action } from './requests.ts'
 
 export interface ListFilter {
   readonly after: number
   readonly command?: string
+  readonly key?: string
   readonly name?: string
 }
+
+/** The list shortens a longer key, so that one key cannot widen every row. */
+const keyCharactersMax = 20
 
 const stateDescriptions: Readonly<Record<FollowUpDocument['state'], string>> = {
   waiting: 'waiting for its time or its turn',
@@ -18,14 +23,14 @@ const stateDescriptions: Readonly<Record<FollowUpDocument['state'], string>> = {
   accepted: 'accepted: now a waiting command or a dead letter',
 }
 
-export function printList(terminal: Terminal, page: FollowUpListDocument, { after, command, name }: ListFilter): void {
+export function printList(terminal: Terminal, page: FollowUpListDocument, { after, command, key, name }: ListFilter): void {
   const { followUps, total, more, isPerformPaused } = page
   const schedules = page.schedules.filter((schedule) => command === undefined || schedule.command === command)
-  if (schedules.length > 0 && after === 0 && name === undefined)
+  if (schedules.length > 0 && after === 0 && (key ?? name) === undefined)
     printTable(terminal, ['schedule', 'command', 'next', 'cron'], schedules.map(scheduleRow))
   const last = followUps.at(-1)
   // The name is the last column, because it can be long, and must stay complete so that it can be copied.
-  if (last !== undefined) printTable(terminal, ['number', 'command', 'state', 'due', 'name'], followUps.map(followUpRow), ['right'])
+  if (last !== undefined) printTable(terminal, ['number', 'command', 'state', 'due', 'key', 'name'], followUps.map(followUpRow), ['right'])
 
   const stored = `${pluralize(total, 'follow-up is', 'follow-ups are')} stored.`
   if (last === undefined) terminal.print(total === 0 ? 'No follow-ups.' : `No follow-up matches. ${stored}`)
@@ -47,15 +52,17 @@ function scheduleRow({ name, command, nextAt, cron, timezone }: ScheduleView): s
   return [name, command, nextAt === null ? 'never' : formatRelative(nextAt), `${cron} (${timezone})`]
 }
 
-function followUpRow({ number, command, state, dueAt, retryAt, attempts, name }: FollowUpDocument): string[] {
+function followUpRow({ number, command, state, dueAt, retryAt, attempts, key = '–', name }: FollowUpDocument): string[] {
   const isRetrying = state === 'performing' && retryAt !== null
-  return [String(number), command, isRetrying ? `failed ${attempts}×` : state, formatRelative(retryAt ?? dueAt), name ?? '–']
+  const shownKey = truncateText(key, keyCharactersMax)
+  return [String(number), command, isRetrying ? `failed ${attempts}×` : state, formatRelative(retryAt ?? dueAt), shownKey, name ?? '–']
 }
 
 export function printFollowUp(terminal: Terminal, followUp: FollowUpDocument): void {
-  const { command, name, number, id, tenant, cause, state, dueAt, attempts, lastFailure, retryAt } = followUp
+  const { command, key, name, number, id, tenant, cause, state, dueAt, attempts, lastFailure, retryAt } = followUp
   printFields(terminal, {
     command,
+    key,
     name: name ?? '–',
     number: String(number),
     id,
@@ -70,7 +77,8 @@ export function printFollowUp(terminal: Terminal, followUp: FollowUpDocument): v
   printValue(terminal, 'input', followUp.input)
 }
 
-export function cancelledMessage({ number, command, state }: FollowUpDocument): string {
+export function doneMessage(action: Action, { number, command, state }: FollowUpDocument): string {
+  if (action !== 'cancel') return `${number}  ${command} ${action === 'retry' ? 'is due now' : 'given up'}`
   return `${number}  ${command} cancelled${state === 'accepted' ? '. If it is a dead letter, drop the letter too.' : ''}`
 }
 

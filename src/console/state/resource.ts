@@ -15,11 +15,16 @@ const silenceMsMax = 5_000
 
 /**
  * Calls `load` now, and again `everyMs` after each result. A different `key` drops the data and starts anew. Only one
- * request runs at a time, and none while the tab is hidden, so a slow node gets fewer requests.
+ * request runs at a time, and none while the tab is hidden, so a slow node gets fewer requests. `everyMs` may be a
+ * function of the result, which must then be defined outside of the component.
  *
  * `load` receives the previous result, and may return it to keep what is on the screen.
  */
-export function useResource<T>(key: string, everyMs: number, load: (previous: T | undefined) => Promise<T>): Resource<T> {
+export function useResource<T>(
+  key: string,
+  everyMs: number | ((data: T) => number),
+  load: (previous: T | undefined) => Promise<T>,
+): Resource<T> {
   const [state, setState] = useState<{ key: string; data: T | undefined; error: ApiError | null }>({ key, data: undefined, error: null })
   const [reloads, setReloads] = useState(0)
   const current = state.key === key ? state : { data: undefined, error: null }
@@ -33,7 +38,8 @@ export function useResource<T>(key: string, everyMs: number, load: (previous: T 
       if (isEnded) return
       setState({ key, data, error })
       clearTimeout(timer)
-      timer = setTimeout(pollIfVisible, error === null ? everyMs : Math.min(everyMs, silenceMsMax))
+      const pauseMs = typeof everyMs === 'number' ? everyMs : error === null ? everyMs(data as T) : silenceMsMax
+      timer = setTimeout(pollIfVisible, error === null ? pauseMs : Math.min(pauseMs, silenceMsMax))
     }
     const poll = (): void => {
       const { load, data } = latest.current

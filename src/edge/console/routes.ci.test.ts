@@ -47,7 +47,7 @@ function clientOf(port: number) {
 /** The headers of a request from the console's own page. */
 const from = (credential: string | undefined) => ({ 'headrace-console': credential ?? '', 'sec-fetch-site': 'same-origin' })
 
-test('serves the page with a strict policy, in less than 150 KB that refer to no other place', async () => {
+test('serves the page with a strict policy, in less than 180 KB that refer to no other place', async () => {
   const { send } = await serve({ prefix: '/hr' })
   const page = await send('GET /hr/console/')
   const files = consoleFiles()
@@ -56,7 +56,7 @@ test('serves the page with a strict policy, in less than 150 KB that refer to no
   expect(page.headers['content-security-policy']).toMatch(/^default-src 'none';(?!.*(unsafe|\*|https?:)).*frame-ancestors 'none'/)
   expect((await send('GET /hr/console?x=/')).headers.location).toBe('console/')
   expect((await send('GET /hr/console/console.js')).headers['content-type']).toMatch(/^text\/javascript/)
-  expect(Buffer.byteLength(Object.values(files).join(''))).toBeLessThan(150_000)
+  expect(Buffer.byteLength(Object.values(files).join(''))).toBeLessThan(180_000)
   expect(`${files['index.html']}${files['console.css']}`).not.toMatch(/\/\/|url\(/)
 })
 

@@ -49,6 +49,7 @@ test('lists follow-ups page by page, with their input and their cause', async ()
   expect(first.body.followUps[0]).toMatchObject({ input: { text: '' }, cause: { command: 'seat.hold', id: 'first', position } })
   expect(namesOf(await send('GET /?command=hold.expire&name=c'))).toEqual(['c'])
   expect(namesOf(await send('GET /?command=payment.charge'))).toEqual([])
+  expect([namesOf(await send('GET /?key=k&limit=1')), namesOf(await send('GET /?key=other'))]).toEqual([['a'], []])
 })
 
 test('reports that more follow-ups exist when large inputs end a page early', async () => {
@@ -80,6 +81,8 @@ test('cancels a follow-up once, and refuses to cancel after perform has been cal
   expect(await send(`POST /${timer?.number}/cancel`)).toMatchObject({ status: 200, body: { name: 'a' } })
   expect(await send(`POST /${timer?.number}/cancel`)).toMatchObject({ status: 404, body: { code: 'follow-up-unknown' } })
   expect(await send(`POST /${payment?.number}/cancel`)).toMatchObject({ status: 409, body: { code: 'follow-up-started' } })
+  for (const action of ['retry', 'give-up'])
+    expect(await send(`POST /${payment?.number}/${action}`)).toMatchObject({ status: 409, body: { code: 'follow-up-running' } })
   gates.open('charge')
 })
 
@@ -90,6 +93,9 @@ test('names the cause of each bad parameter, refuses requests without the token,
     'GET /?limit=1001': 'limit must be a whole number up to 1000',
     'GET /?after=-1': 'after must be a whole number',
     'GET /?command=': 'command must not be empty',
+    'GET /?key=': 'key must not be empty',
+    'GET /?partial=1': 'partial must be true or false',
+    'POST /a/retry': 'number must be a whole number',
     'GET /a': 'number must be a whole number',
     'POST /named/cancel': 'either a number',
     'POST /2/cancel?name=a': 'either a number',
@@ -99,7 +105,16 @@ test('names the cause of each bad parameter, refuses requests without the token,
     expect(await send(request), request).toMatchObject({ status: 400, body: { detail: expect.stringContaining(words) as string } })
   for (const request of ['GET /0', 'GET /named?name=%00', `GET /named?name=${'x'.repeat(10_000)}`])
     expect(await send(request)).toMatchObject({ status: 404, body: { code: 'follow-up-unknown' } })
-  for (const request of ['GET /', 'GET /2', 'GET /named?name=a', 'POST /2/cancel', 'POST /named/cancel?name=a', 'POST /allow-perform'])
+  for (const request of [
+    'GET /',
+    'GET /2',
+    'GET /named?name=a',
+    'POST /2/cancel',
+    'POST /2/retry',
+    'POST /2/give-up',
+    'POST /named/cancel?name=a',
+    'POST /allow-perform',
+  ])
     expect(await send(request, ''), request).toMatchObject({ status: 403, body: { code: 'admin-refused' } })
 
   expect(namesOf(await send('GET /'))).toEqual(['a'])
@@ -110,4 +125,14 @@ test('says so when the owner runs a release without follow-ups', async () => {
   const send = await serveAdmin({ operations: { followUps } } as unknown as Link)
 
   expect((await send('GET /')).body).toMatchObject({ code: 'route-unknown', detail: expect.stringContaining('earlier release') as string })
+})
+
+test('pages through the follow-ups of an owner of 0.4.0, but refuses a key, which that owner would ignore', async () => {
+  const rows = [1, 2].map((number) => ({ number, input: '{}' }))
+  const followUps = async ({ after, limit }: { after: number; limit: number }) => ({ followUps: rows.slice(after, after + limit) })
+  const send = await serveAdmin({ operations: { followUps } } as unknown as Link)
+
+  expect((await send('GET /?limit=1')).body).toMatchObject({ followUps: [{ number: 1 }], more: true, next: 1 })
+  expect((await send('GET /?limit=1&after=1')).body).toMatchObject({ followUps: [{ number: 2 }], more: false, next: null })
+  expect((await send('GET /?key=k')).body).toMatchObject({ code: 'route-unknown', detail: expect.stringContaining('by key') as string })
 })

@@ -1,19 +1,23 @@
 /**
  * The admin routes for follow-ups and schedules.
  *
- *   GET  /admin/follow-ups?after=0&limit=100&command=…&name=…
+ *   GET  /admin/follow-ups?after=0&limit=100&command=…&key=…&name=…&partial=true
  *   GET  /admin/follow-ups/:number
  *   POST /admin/follow-ups/:number/cancel
+ *   POST /admin/follow-ups/:number/retry
+ *   POST /admin/follow-ups/:number/give-up
  *   GET  /admin/follow-ups/named?name=…
  *   POST /admin/follow-ups/named/cancel?name=…
  *   POST /admin/follow-ups/allow-perform
  *   GET  /admin/agenda?from=…&limit=100
  *
- * A name is any text, such as '17' or '..', so it is never a part of the path.
+ * A name is any text, such as '17' or '..', so it is never a part of the path. The first call of `perform` frees the
+ * name, so a failing call has only a number.
  */
 import type { FastifyPluginAsync } from 'fastify'
 import type { Link } from '../../link/contract.ts'
 import { agendaFromMax, type FollowUpList, type FollowUpRef, type FollowUpView } from '../../link/follow-up-contract.ts'
+import { readPage } from '../../link/follow-up-pages.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { pageOf, parseWholeNumber, type QueryParameters, textOf } from './admin-parameters.ts'
 import { laterOperations } from './later-operations.ts'
@@ -25,7 +29,8 @@ export interface FollowUpDocument extends Omit<FollowUpView, 'input'> {
 
 export interface FollowUpListDocument extends Omit<FollowUpList, 'followUps'> {
   readonly followUps: readonly FollowUpDocument[]
-  /** True if further follow-ups match the filter. */
+  readonly next: number | null
+  /** True if further follow-ups match the filter, or if a partial search has not ended. */
   readonly more: boolean
 }
 
@@ -41,15 +46,15 @@ export const followUpRoutes: FastifyPluginAsync<{ readonly link: Link }> = async
     ['followUps', 'followUp', 'cancelFollowUp', 'allowPerform', 'agenda'],
     'does not handle follow-ups',
   )
+  const callOperations = laterOperations(link, ['retryFollowUp', 'giveUpFollowUp'], 'cannot retry or give up a call')
 
   fastify.get<{ Querystring: QueryParameters }>('/follow-ups', async ({ query }): Promise<FollowUpListDocument> => {
-    const filter = { ...pageOf(query), name: textOf(query, 'name'), command: textOf(query, 'command') }
-    if (filter.limit === 0) throw new HeadraceError('parameter-invalid', 'limit must be at least 1.')
-    const list = await operations.followUps(filter)
-    const last = list.followUps.at(-1)
-    // Large inputs can end a page before its limit, so the length of the page does not show whether more follow-ups exist.
-    const more = last !== undefined && (await operations.followUps({ ...filter, after: last.number, limit: 1 })).followUps.length > 0
-    return { ...list, followUps: list.followUps.map(followUpDocument), more }
+    const [name, command, key, partial = 'false'] = ['name', 'command', 'key', 'partial'].map((parameter) => textOf(query, parameter))
+    const search = { ...pageOf(query), name, command, key, isPartial: partial === 'true' }
+    if (search.limit === 0) throw new HeadraceError('parameter-invalid', 'limit must be at least 1.')
+    if (partial !== 'true' && partial !== 'false') throw new HeadraceError('parameter-invalid', 'partial must be true or false.')
+    const page = await readPage(search, operations.followUps)
+    return { ...page, followUps: page.followUps.map(followUpDocument), more: page.next !== null }
   })
   for (const path of ['/follow-ups/:number', '/follow-ups/named']) {
     fastify.get<RefRequest>(path, async ({ params, query }) => followUpDocument(await operations.followUp(refOf(params, query))))
@@ -58,6 +63,11 @@ export const followUpRoutes: FastifyPluginAsync<{ readonly link: Link }> = async
       done: 'cancel',
     }))
   }
+  for (const [action, act] of Object.entries({ 'retry': callOperations.retryFollowUp, 'give-up': callOperations.giveUpFollowUp }))
+    fastify.post<RefRequest>(`/follow-ups/:number/${action}`, async ({ params, query }) => ({
+      ...followUpDocument(await act(refOf(params, query))),
+      done: action,
+    }))
   fastify.post('/follow-ups/allow-perform', async () => {
     await operations.allowPerform()
     return { done: 'allow-perform' }

@@ -33,6 +33,8 @@ function callsAfter(done: number): Record<string, readonly PipelineStatement[]> 
     'a lane whose follow-ups are all due at once': sql.duePage({ ...timed, lane: 'mail.send', after: { due: 1, number: stored - 100 } }),
     'an empty lane': sql.duePage({ ...timed, lane: 'none' }),
     'a list': [sql.listFollowUps({ after: done, limit: 10 })],
+    'a search': [sql.listFollowUps({ after: done, until: done + 50, limit: 10, key: 'none' })],
+    'the end of a range': [sql.followUpRangeEnd(done, 50)],
     'a name': [`name-${stored}`, 'none'].map((name) => sql.listFollowUps({ after: 0, limit: 1, name })),
     'a commit': [sql.deleteFollowUps(some), sql.deleteNamedFollowUps([`name-${done + 3}`, 'none'])],
     'a redrive': [sql.rescheduleFollowUps(some)],

@@ -4,7 +4,16 @@
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
-import { type DuePage, type FollowUpFilter, isImmediatePage, listedBytesMax, type StoredFollowUp } from '../follow-up-contract.ts'
+import {
+  type DuePage,
+  isImmediatePage,
+  keyMemberOf,
+  listedBytesMax,
+  rangeBytesMax,
+  type RangeFilter,
+  rangeRowsMax,
+  type StoredFollowUp,
+} from '../follow-up-contract.ts'
 import { list, listOf, query, uncachedQuery, write } from './statements.ts'
 
 const majorVersion = "current_setting('server_version_num')::integer / 10000"
@@ -45,12 +54,20 @@ export const duePage = (page: DuePage): PipelineStatement[] =>
   isImmediatePage(page) ? [dueFollowUps(page)] : [dueFollowUps(page), nextFollowUpDue(page.lane, page.until)]
 
 /** `after` is hidden from the planner, which would search the deleted rows for the lowest number. */
-export function listFollowUps({ after, limit, name, command }: FollowUpFilter): PipelineStatement {
+export function listFollowUps({ after, until, limit, name, command, key }: RangeFilter): PipelineStatement {
   // With a name, no other index may match the condition or the order. Outdated statistics would make the planner scan that index.
   const [number, hasName] = name === undefined ? ['number', '$2::text is null'] : ['number * 1', 'name = $2']
-  const rows = `headrace.headrace_follow_up
-  where ${number} > (select $1::bigint) and ${hasName} and ($3::text is null or command = $3) order by ${number} limit $4`
-  return uncachedQuery(limitedRows(rows, 'number', '$5'), after, name ?? null, command ?? null, limit, listedBytesMax)
+  // The planner takes any range for a small one, and may sort all of its rows. So a list without an end has no upper bound.
+  const isInRange = until === undefined ? '$3::bigint is null' : `${number} <= (select $3::bigint)`
+  const rows = `headrace.headrace_follow_up where ${number} > (select $1::bigint) and ${hasName} and ${isInRange}
+  and ($4::text is null or command = $4) and ($5::text is null or strpos(body, $5) > 0) order by ${number} limit $6`
+  const values = [after, name ?? null, until ?? null, command ?? null, keyMemberOf(key), limit, listedBytesMax]
+  return uncachedQuery(limitedRows(rows, 'number', '$7'), ...values)
+}
+
+export function followUpRangeEnd(after: number, rowsMax = rangeRowsMax): PipelineStatement {
+  const rows = 'headrace.headrace_follow_up where number > (select $1::bigint) order by number limit $2'
+  return uncachedQuery(`select max(number) as number from (${limitedRows(rows, 'number', '$3')}) as range`, after, rowsMax, rangeBytesMax)
 }
 
 export function followUpsIn(rows: readonly Row[]): StoredFollowUp[] {

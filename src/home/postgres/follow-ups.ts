@@ -41,5 +41,9 @@ export function followUpReads(participant: PostgresParticipant, writer: FencedWr
     },
     countDue: async (page) => Number((await read('lookup', sql.countDueFollowUps(page)))[0]?.[0]?.['count']),
     list: async (filter) => sql.followUpsIn((await readWithRetry(() => read('lookup', sql.listFollowUps(filter))))[0] ?? []),
+    async rangeEnd(after) {
+      const [[end] = []] = await readWithRetry(() => read('lookup', sql.followUpRangeEnd(after)))
+      return end?.['number'] == null ? null : Number(end['number'])
+    },
   }
 }

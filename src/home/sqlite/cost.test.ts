@@ -55,6 +55,8 @@ it.each([
   }
   expect(due).toContain('headrace_follow_up_due (lane=? AND due>?)')
   expect(await plansOf(() => home.followUps.list({ after: 1, limit: 1 }))).toContain('(rowid>?)')
+  expect(await plansOf(() => home.followUps.list({ after: 1, until: 2, limit: 1, key: 'a' }))).toMatch(/\(rowid>\?\).*\(rowid=\?\)/s)
+  expect(await plansOf(() => home.followUps.rangeEnd(1))).toContain('(rowid>?)')
   expect(await plansOf(() => home.followUps.list({ after: 0, limit: 1, name: 'a' }))).toContain('headrace_follow_up_name (name=?')
   expect(await plansOf(() => home.redrive([3]))).toContain('headrace_follow_up USING INTEGER PRIMARY KEY (rowid=?)')
   const deletions = await plansOf(() => home.followUps.change(changesOf({ deleteNumbers: [2], deleteNames: ['a'] }), 0))

@@ -222,6 +222,7 @@ export class SqliteHome implements DecidingHome {
       due: async (page) => this.#commits.read(() => followUps.due(page)),
       countDue: async (page) => this.#commits.read(() => followUps.countDue(page)),
       list: async (filter) => this.#commits.read(() => followUps.list(filter)),
+      rangeEnd: async (after) => this.#commits.read(() => followUps.rangeEnd(after)),
       change: (changes, position) =>
         this.#commits.write(() => followUps.change(changes), { position: Math.max(position, this.#commits.position) }),
     }

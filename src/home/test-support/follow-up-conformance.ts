@@ -3,7 +3,15 @@ import assert from 'node:assert/strict'
 import { codeOf } from '../../testing/assertions.ts'
 import type { TestRunner } from '../../testing/lock-conformance.ts'
 import type { DeadLetter, Home } from '../contract.ts'
-import { applyLane, type DuePage, type FollowUpFailure, listedBytesMax, type StoredFollowUp } from '../follow-up-contract.ts'
+import {
+  applyLane,
+  type DuePage,
+  type FollowUpFailure,
+  listedBytesMax,
+  rangeBytesMax,
+  rangeRowsMax,
+  type StoredFollowUp,
+} from '../follow-up-contract.ts'
 import {
   allOf,
   changesOf,
@@ -79,6 +87,35 @@ export function followUpConformance({ describe }: Pick<TestRunner, 'describe'>, 
       assert.deepEqual([await list({}), await list({ after: 4 }), await list({ after: 1, limit: 2 })], [[1, 2, 3, 4], [5], [2, 3]])
       assert.deepEqual([await list({ command: 'c1' }), await list({ command: 'c1', after: 1 })], [[1, 3], [3]])
       assert.deepEqual([await list({ name: 'name-2' }), await list({ name: 'name-2', command: 'c1' })], [[2], []])
+    })
+
+    onStore('are listed by their exact key, which no other text of a row can imitate', async (open) => {
+      const home = await open()
+      const keys = ['a', 'ab', 'A', 'a"', '%_\\', '日本\n🦜']
+      const imitation = followUpOf(7, { input: '{"key":"a"}', caller: '{"key":"a"}', name: '"key":"a"', id: 'a' })
+      await store(
+        home,
+        ...keys.map((key, index) => followUpOf(index + 1, { key })),
+        imitation,
+        followUpOf(8, { key: 'a', command: 'other' }),
+      )
+      const list = async (filter: object) => numbersOf(await home.followUps.list({ after: 0, limit: 10, ...filter }))
+      assert.deepEqual(await Promise.all([...keys, '\u0000'].map((key) => list({ key }))), [[1, 8], [2], [3], [4], [5], [6], []])
+      assert.deepEqual([await list({ key: 'a', until: 7 }), await list({ key: 'a', until: 8, command: 'other' })], [[1], [8]])
+    })
+
+    onStore('are divided into ranges by their count and their size, whatever the gaps between their numbers', async (open) => {
+      const home = await open()
+      const gap = 1_000_000
+      const input = 'x'.repeat(rangeBytesMax)
+      await store(
+        home,
+        ...Array.from({ length: rangeRowsMax + 3 }, (_, index) =>
+          followUpOf((index + 1) * gap, index === rangeRowsMax + 1 ? { input } : {}),
+        ),
+      )
+      const ends = [rangeRowsMax, rangeRowsMax + 2, rangeRowsMax + 3].map((count) => count * gap)
+      assert.deepEqual(await Promise.all([0, ...ends].map((after) => home.followUps.rangeEnd(after))), [...ends, null])
     })
 
     onStore('keep every field, are summarised after a restart, and never have their numbers reused', async (open) => {

@@ -1,6 +1,6 @@
 /** What an operator may see of the follow-ups and schedules, and do with them. */
 import type { Home } from '../../home/contract.ts'
-import { type FollowUpFilter, isOutgoingLane, listedBytesMax, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { type FollowUpFailure, isOutgoingLane, listedBytesMax, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import {
   type Agenda,
   type AgendaFilter,
@@ -8,10 +8,13 @@ import {
   type FollowUpList,
   type FollowUpMetrics,
   type FollowUpRef,
+  type FollowUpSearch,
   type FollowUpView,
 } from '../../link/follow-up-contract.ts'
+import { fillPage } from '../../link/follow-up-pages.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { checkInteger } from '../../std/options/bounds.ts'
+import { cancelCommand } from '../../app/cancel-command.ts'
 import { isName } from '../../app/command.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import type { Loop } from '../batch-loop.ts'
@@ -30,6 +33,12 @@ const sentPagesMax = 10
 const sentPageRows = 250
 const noChanges = { deleteNumbers: [], deleteNames: [], insert: [] }
 
+/** A follow-up whose `perform` has failed, and will be called again. */
+type FailingFollowUp = StoredFollowUp & { readonly due: number; readonly progress: { readonly lastFailure: FollowUpFailure } }
+
+/** After its last call, a follow-up leaves the lane of its command, but keeps its progress. */
+const isFailing = (row: StoredFollowUp): row is FailingFollowUp => row.lane === row.command && row.progress?.lastFailure !== undefined
+
 export interface InspectionDependencies {
   readonly followUps: FollowUps
   readonly home: Home
@@ -46,18 +55,30 @@ export class FollowUpInspection {
   }
 
   /** Throws 'option-invalid'. */
-  async list(filter: FollowUpFilter): Promise<FollowUpList> {
+  async list(search: FollowUpSearch): Promise<FollowUpList> {
     const { followUps, home } = this.#dependencies
-    const { after, limit, name, command } = filter
+    const { after, limit, name, command, key } = search
     checkInteger('after', after, 0, Number.MAX_SAFE_INTEGER)
     checkInteger('limit', limit, 1, listLimitMax)
-    const canMatch = (name === undefined || isFollowUpName(name)) && (command === undefined || isName(command))
+    if (key !== undefined && typeof key !== 'string') throw new HeadraceError('option-invalid', 'key must be a string.')
+    const canMatch =
+      (name === undefined || isFollowUpName(name)) && (command === undefined || isName(command) || command === cancelCommand.name)
     return {
-      followUps: (canMatch ? await home.followUps.list(filter) : []).map((row) => this.#viewOf(row)),
+      ...(canMatch ? await fillPage(search, (rest) => this.#readPart(rest)) : { followUps: [], next: null }),
       total: home.followUps.count(),
       schedules: followUps.schedules.list(followUps.now()),
       isPerformPaused: followUps.performs.isPaused,
     }
+  }
+
+  /** SQLite reads in the owner's thread, so a filter without an index covers only one range, and then lets the loop run. */
+  async #readPart({ after, limit, name, command, key }: FollowUpSearch): Promise<Required<Pick<FollowUpList, 'followUps' | 'next'>>> {
+    const store = this.#dependencies.home.followUps
+    const until = name === undefined && (command ?? key) !== undefined ? await store.rangeEnd(after) : undefined
+    const rows = until === null ? [] : await store.list({ after, until, limit, name, command, key })
+    const part = { followUps: rows.map((row) => this.#viewOf(row)), next: rows.at(-1)?.number ?? until ?? null }
+    if (part.next !== null) await yieldToLoop()
+    return part
   }
 
   /** Throws 'option-invalid'. */
@@ -121,10 +142,14 @@ export class FollowUpInspection {
 
   /** Throws 'follow-up-unknown'. */
   async show(ref: FollowUpRef): Promise<FollowUpView> {
+    return this.#viewOf(await this.#find(ref))
+  }
+
+  async #find(ref: FollowUpRef): Promise<StoredFollowUp> {
     const isNamed = 'name' in ref
-    const isValid = isNamed || (Number.isSafeInteger(ref.number) && ref.number > 0)
+    const isValid = isNamed ? isFollowUpName(String(ref.name)) : Number.isSafeInteger(ref.number) && ref.number > 0
     const filter = isNamed ? { after: 0, name: String(ref.name) } : { after: ref.number - 1 }
-    const [found] = isValid ? (await this.list({ ...filter, limit: 1 })).followUps : []
+    const [found] = isValid ? await this.#dependencies.home.followUps.list({ ...filter, limit: 1 }) : []
     if (found !== undefined && (isNamed || found.number === ref.number)) return found
     const described = isNamed ? `named ${JSON.stringify(String(ref.name).slice(0, 80))}` : `with the number ${ref.number}`
     throw new HeadraceError('follow-up-unknown', `No follow-up ${described} is waiting. It may have been applied or cancelled.`)
@@ -151,6 +176,52 @@ export class FollowUpInspection {
       await home.followUps.change({ ...noChanges, deleteNumbers: [number] }, backlog.position)
       followUps.deleted(number)
       return found
+    })
+  }
+
+  /** Makes the next call of a failing `perform` due now. The skipped pause does not count toward the time for which calls are retried. */
+  retry(ref: FollowUpRef): Promise<FollowUpView> {
+    const { loaded, now } = this.#dependencies.followUps
+    return this.#changeFailing(ref, (row) => {
+      const skippedMs = Math.max(0, row.due - now())
+      const progress = { ...row.progress, retriedMs: Math.max(0, row.progress.retriedMs - skippedMs) }
+      loaded.replace({ row: { ...row, due: 0, progress }, checked: null, isRenumbered: false })
+    })
+  }
+
+  /** Ends the attempts of a failing `perform`, as if they were used up. */
+  giveUp(ref: FollowUpRef): Promise<FollowUpView> {
+    const { loaded } = this.#dependencies.followUps
+    return this.#changeFailing(ref, (row) => loaded.endAttempts(row, row.progress.lastFailure))
+  }
+
+  /**
+   * Commits a change to a follow-up that waits for a retry, and returns the follow-up as it was. Throws
+   * 'follow-up-unknown', 'follow-up-not-failing' or 'follow-up-running'.
+   */
+  #changeFailing(ref: FollowUpRef, change: (row: FailingFollowUp) => void): Promise<FollowUpView> {
+    const { followUps, backlog, loop } = this.#dependencies
+    const { loaded } = followUps
+    return loop.betweenBatches(async () => {
+      const stored = await this.#find(ref)
+      const { number, command } = stored
+      // A call can end at any await, and home learns of its end only with the next commit.
+      const row = loaded.changing.get(number)?.row ?? stored
+      if (loaded.stageOf(number) === 'performing')
+        throw new HeadraceError(
+          'follow-up-running',
+          `perform of '${command}' is running for the follow-up ${number}. Wait for the call to end.`,
+        )
+      if (!isFailing(row))
+        throw new HeadraceError('follow-up-not-failing', `The follow-up ${number} has no failed call of perform that waits for a retry.`)
+      const view = this.#viewOf(row)
+      change(row)
+      await followUps.flush().finally(() => backlog.wake())
+      if (!loaded.changing.has(number)) return view
+      throw new HeadraceError(
+        'engine-unavailable',
+        `Home has not stored the change to the follow-up ${number}. The change may still take effect when home is available again.`,
+      )
     })
   }
 
@@ -212,14 +283,16 @@ export class FollowUpInspection {
   }
 
   #viewOf(row: StoredFollowUp): FollowUpView {
-    const { number, name = null, command, tenant, id, input, cause, dueAt, due, progress, performed } = row
+    const { number, name = null, command, key, tenant, id, input, cause, dueAt, due, storedAt = dueAt, progress, performed } = row
+    const awaitsRetry = isFailing(row) && this.#dependencies.followUps.loaded.stageOf(number) !== 'performing'
     const isWaiting = progress === undefined && performed === undefined
     return {
       ...{ number, name, command, tenant, id, input, cause, dueAt },
       state: due === null ? 'accepted' : isWaiting ? 'waiting' : performed === undefined ? 'performing' : 'performed',
       attempts: progress?.attempts ?? 0,
       lastFailure: progress?.lastFailure ?? null,
-      retryAt: progress?.lastFailure !== undefined && this.#dependencies.followUps.loaded.stageOf(number) !== 'performing' ? due : null,
+      retryAt: awaitsRetry ? due || storedAt : null,
+      ...(key !== undefined && { key }),
       ...(isOutgoingLane(row.lane) && { target: Number(row.lane.slice(1)) }),
     }
   }

@@ -4,10 +4,10 @@
  * A position or a follow-up's number, divided by the count, leaves the index of its partition. The exception is an item
  * that `headrace partitions set` has moved, because it keeps its number.
  */
-import { listedBytesMax } from '../../home/follow-up-contract.ts'
 import type { DeadLetterPage } from '../../home/contract.ts'
 import type { ListedDeadLetter, Operations, RedrivePage } from '../../link/contract.ts'
-import type { Agenda, FollowUpList, FollowUpRef, FollowUpView } from '../../link/follow-up-contract.ts'
+import type { Agenda, FollowUpList, FollowUpRef, FollowUpSearch, FollowUpView } from '../../link/follow-up-contract.ts'
+import { fillPage, readPage } from '../../link/follow-up-pages.ts'
 import { listLimitMax } from '../../owner/follow-ups/inspect.ts'
 import { unknownEventError } from '../../owner/operator-requests.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -32,7 +32,7 @@ export function storedItemOperations(owners: Owners, mayHaveMoved: boolean) {
       : atNumber(ref.number, 'follow-up-unknown', request, options)
 
   return {
-    deadLetters: (page) => mergePages(owners, page, 'position', (share) => (owner) => owner.deadLetters(share)),
+    deadLetters: (page) => mergePages(owners, page, (share) => (owner) => owner.deadLetters(share)),
     deadLetter: (position) => atNumber(position, 'dead-letter-unknown', (owner) => owner.deadLetter(position)),
     redrive: (position) => atNumber(position, 'dead-letter-unknown', (owner) => owner.redrive(position), change),
     redriveMany: (deadLetters) => redriveMany(owners, deadLetters),
@@ -40,7 +40,7 @@ export function storedItemOperations(owners: Owners, mayHaveMoved: boolean) {
     blockedKeys: async () => (await owners.askAll((owner) => owner.blockedKeys())).flat().sort((a, b) => (a.key < b.key ? -1 : 1)),
     // Each home numbers its events from 1, so an event is shown as its number times the count, plus its partition.
     deadEvents: (page) =>
-      mergePages(owners, page, 'position', ({ after, limit }) => async (owner, index) => {
+      mergePages(owners, page, ({ after, limit }) => async (owner, index) => {
         const events = await owner.deadEvents({ after: Math.max(0, Math.floor((after - index) / owners.count)), limit })
         return events.map((event) => ({ ...event, position: event.position * owners.count + index }))
       }),
@@ -48,49 +48,49 @@ export function storedItemOperations(owners: Owners, mayHaveMoved: boolean) {
     dropEvent: atEvent('dropEvent'),
     async followUps(filter) {
       checkInteger('limit', filter.limit, 1, listLimitMax)
-      const lists: FollowUpList[] = []
-      const followUps = await mergePages(
-        owners,
-        { ...filter, bytesMax: listedBytesMax },
-        'number',
-        ({ after, limit }) =>
-          async (owner, index) => {
-            lists[index] = await owner.followUps({ ...filter, after, limit })
-            return lists[index].followUps
-          },
-      )
-      return { followUps, ...totalsOf(lists) }
+      return fillPage(filter, (rest) => searchPartitions(owners, rest))
     },
     followUp: (ref) => atFollowUp(ref, (owner) => owner.followUp(ref)),
     cancelFollowUp: (ref) => atFollowUp(ref, (owner) => owner.cancelFollowUp(ref), change),
     findNamed: async (name) =>
       (await Promise.all(owners.askEach((owner) => owner.findNamed(name)).map((each) => each.catch(() => [])))).flat(),
+    retryFollowUp: (ref) => atFollowUp(ref, (owner) => owner.retryFollowUp(ref), change),
+    giveUpFollowUp: (ref) => atFollowUp(ref, (owner) => owner.giveUpFollowUp(ref), change),
     allowPerform: async () => void (await owners.askAll((owner) => owner.allowPerform(), change)),
     agenda: async (filter) => mergeAgendas(await owners.askAll((owner) => owner.agenda(filter)), filter.limit),
   } satisfies Partial<Operations>
 }
 
+const shareOf = ({ count }: Owners, total: number): number => Math.min(total, Math.ceil((2 * total) / count))
+
+/** The merged page is complete only up to the lowest number at which the page of a partition has ended early. */
+async function searchPartitions(owners: Owners, search: FollowUpSearch): Promise<Required<FollowUpList>> {
+  const share = { ...search, limit: shareOf(owners, search.limit) }
+  const pages = await owners.askAll((owner) => readPage(share, (rest) => owner.followUps(rest)))
+  const end = Math.min(...pages.map(({ next }) => next ?? Number.POSITIVE_INFINITY))
+  const followUps = pages.flatMap((page) => page.followUps.filter(({ number }) => number <= end)).sort((a, b) => a.number - b.number)
+  return { followUps, next: Number.isFinite(end) ? end : null, ...totalsOf(pages) }
+}
+
 /**
- * Merges lists that are ordered by a number. A short page does not show that a list has ended, because a size limit may
+ * Merges lists that are ordered by position. A short page does not show that a list has ended, because a size limit may
  * have cut it. So the merge passes the last item of a page only after it has read the next page of that partition.
  */
-async function mergePages<Field extends string, Item extends Readonly<Record<Field, number>>>(
+async function mergePages<Item extends { readonly position: number }>(
   owners: Owners,
   { after, limit, bytesMax }: DeadLetterPage,
-  field: Field,
   read: (page: DeadLetterPage) => OwnerRequest<readonly Item[]>,
 ): Promise<Item[]> {
-  const shareOf = (total: number): number => Math.min(total, Math.ceil((2 * total) / owners.count))
-  const share = { limit: shareOf(limit), ...(bytesMax !== undefined && { bytesMax: shareOf(bytesMax) }) }
+  const share = { limit: shareOf(owners, limit), ...(bytesMax !== undefined && { bytesMax: shareOf(owners, bytesMax) }) }
   const pages = (await owners.askAll(read({ after, ...share }))).map((page) => [...page])
   const merged: Item[] = []
   for (let bytes = 0; ;) {
-    const index = lowestHead(pages, (item) => item[field])
+    const index = lowestHead(pages, ({ position }) => position)
     const item = pages[index]?.shift()
     if (item === undefined) return merged
     if (bytesMax !== undefined) bytes += JSON.stringify(item).length
     if (merged.push(item) >= limit || bytes >= (bytesMax ?? 1)) return merged
-    if (pages[index]?.length === 0) pages[index] = [...(await owners.ask(index, read({ after: item[field], ...share })))]
+    if (pages[index]?.length === 0) pages[index] = [...(await owners.ask(index, read({ after: item.position, ...share })))]
   }
 }
 

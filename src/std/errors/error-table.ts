@@ -606,6 +606,13 @@ export const errorTable = Object.freeze({
   'dead-letter-unknown': entry(404, false, 'There is no such dead letter', 'List the dead letters: headrace dlq ls.'),
   'follow-up-unknown': entry(404, false, 'There is no such follow-up', 'List the follow-ups: headrace scheduled ls.'),
   'follow-up-started': entry(409, false, 'The follow-up can no longer be cancelled', 'Wait for its outcome, and undo it with a command.'),
+  'follow-up-not-failing': entry(
+    409,
+    false,
+    'The follow-up has no failed call that waits for a retry',
+    'Check its state: headrace scheduled show.',
+  ),
+  'follow-up-running': entry(409, true, 'A call of perform is running for the follow-up', 'Try again when the call has ended.'),
   'link-broken': entry(
     500,
     true,

@@ -26,15 +26,24 @@ function dueRows(session: Session, [lane, due, number, until, limit]: Values): R
 }
 
 /** Returns the first rows, up to the row with which their size reaches `bytesMax`. */
-function pageOf(rows: readonly Row[], bytesMax: unknown): Result {
+function limitedRows(rows: readonly Row[], bytesMax: unknown): Row[] {
   const page: Row[] = []
   let before = 0
   for (const row of rows) {
     if (before < Number(bytesMax)) page.push({ ...row, before })
     before += Buffer.byteLength(String(row['body']))
   }
-  return rowsOf('number:int due:int body:text before:int', page)
+  return page
 }
+
+const pageOf = (rows: readonly Row[], bytesMax: unknown): Result =>
+  rowsOf('number:int due:int body:text before:int', limitedRows(rows, bytesMax))
+
+const rowsAfter = (session: Session, after: unknown): Row[] =>
+  session
+    .all(table)
+    .filter(({ number }) => Number(number) > Number(after))
+    .sort(byNumber)
 
 register(
   selectDue,
@@ -51,15 +60,25 @@ register(
     return rowsOf('due:int', later.slice(0, 1))
   }),
 )
-for (const filter of [{}, { name: '' }])
+for (const filter of [{}, { name: '' }, { until: 0 }])
   register(
     home.listFollowUps({ after: 0, limit: 0, ...filter }),
-    nonBlocking((session, [after, name, command, limit, bytesMax]) => {
+    nonBlocking((session, [after, name, until, command, keyMember, limit, bytesMax]) => {
       const matches = (row: Row): boolean =>
-        Number(row['number']) > Number(after) && (name === null || row['name'] === name) && (command === null || row['command'] === command)
-      return pageOf(session.all(table).filter(matches).sort(byNumber).slice(0, Number(limit)), bytesMax)
+        (name === null || row['name'] === name) &&
+        (until === null || Number(row['number']) <= Number(until)) &&
+        (command === null || row['command'] === command) &&
+        (keyMember === null || String(row['body']).includes(String(keyMember)))
+      return pageOf(rowsAfter(session, after).filter(matches).slice(0, Number(limit)), bytesMax)
     }),
   )
+register(
+  home.followUpRangeEnd(0),
+  nonBlocking((session, [after, limit, bytesMax]) => {
+    const last = limitedRows(rowsAfter(session, after).slice(0, Number(limit)), bytesMax).at(-1)
+    return rowsOf('number:int', [{ number: last?.['number'] ?? null }])
+  }),
+)
 register(
   home.followUpGroups(),
   nonBlocking((session) => {

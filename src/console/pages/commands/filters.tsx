@@ -38,7 +38,7 @@ interface FilterProps {
   onChange(value: string): void
 }
 
-function TextFilter({ label, hint, value = '', onChange }: FilterProps) {
+export function TextFilter({ label, hint, value = '', onChange }: FilterProps) {
   /** The text that has been typed, but not searched for yet. */
   const [draft, setDraft] = useState<string | null>(null)
   const latest = useRef(onChange)

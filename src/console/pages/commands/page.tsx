@@ -9,6 +9,7 @@ import { asApiError, get, withParameters } from '../../state/api.ts'
 import { useResource } from '../../state/resource.ts'
 import { linkTo, linkToCommand, type Route } from '../../state/route.ts'
 import { formatClock, formatDay, formatMs, formatTime } from '../../format.ts'
+import { FollowUpsOfKey } from '../scheduled/search.tsx'
 import { type Filter, Filters, useListLink } from './filters.tsx'
 
 const pageLength = 50
@@ -59,6 +60,7 @@ export function CommandsPage({ names, parameters }: { readonly names: readonly s
           )}
         </Loaded>
       </section>
+      {key && <FollowUpsOfKey commandKey={key} />}
     </>
   )
 }

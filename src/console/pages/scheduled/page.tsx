@@ -1,18 +1,18 @@
-/** What is due, and the app's schedules. */
-import { Fragment } from 'preact'
+/** What is due and the app's schedules, or the follow-ups that match a search. */
 import { useState } from 'preact/hooks'
-import type { Agenda, FollowUpView } from '../../../link/follow-up-contract.ts'
+import type { Agenda } from '../../../link/follow-up-contract.ts'
 import { formatCount } from '../../../std/text/format.ts'
 import { type Confirmation, useConfirmation } from '../../components/confirm.tsx'
-import { Badge, Card, PageHeading } from '../../components/layout.tsx'
+import { Card, PageHeading } from '../../components/layout.tsx'
 import { Empty, Loaded, Notice } from '../../components/states.tsx'
 import { get, post } from '../../state/api.ts'
 import { useResource } from '../../state/resource.ts'
 import { linkTo, replaceRoute, type Route } from '../../state/route.ts'
-import { formatRelative, formatTime, timeZone } from '../../format.ts'
+import { timeZone } from '../../format.ts'
+import { TextFilter } from '../commands/filters.tsx'
 import { Schedules } from './schedules.tsx'
-
-const listedMax = 50
+import { type Filter, SearchResults } from './search.tsx'
+import { FollowUpTable, listedMax } from './table.tsx'
 
 const allowPerform: Confirmation = {
   question: 'Allow calls of outside services?',
@@ -23,35 +23,51 @@ const allowPerform: Confirmation = {
   run: () => post('follow-ups/allow-perform').then(() => ({ tone: 'good', text: 'Outside services are called from now on.' })),
 }
 
-export function ScheduledPage({ parameters: { from = '' } }: { readonly parameters: Route['parameters'] }) {
+export function ScheduledPage({ parameters: { from = '', key, name, command } }: { readonly parameters: Route['parameters'] }) {
+  const filter: Filter = { key, name, command }
+  const isSearch = Boolean(key || name || command)
+  const change = (field: keyof Filter) => (value: string) => replaceRoute('scheduled', { ...filter, [field]: value })
+  return (
+    <>
+      <PageHeading title="Scheduled" about={`Times are in your time zone, ${timeZone}.`} tools={!isSearch && <StartTime from={from} />} />
+      <search class="filters even">
+        <TextFilter label="Key" hint="Any key" value={key} onChange={change('key')} />
+        <TextFilter label="Name" hint="Any name" value={name} onChange={change('name')} />
+        <TextFilter label="Command" hint="Any command" value={command} onChange={change('command')} />
+      </search>
+      {isSearch ? <SearchResults filter={filter} /> : <DueFrom from={from} />}
+    </>
+  )
+}
+
+function StartTime({ from }: { readonly from: string }) {
+  const [openedAt] = useState(() => new Date(Date.now() - new Date().getTimezoneOffset() * 60_000).toISOString().slice(0, 16))
+  return (
+    <div class="actions">
+      <label class="field inline">
+        <span>From</span>
+        <input
+          type="datetime-local"
+          value={from || openedAt}
+          onChange={({ currentTarget: { value } }) => value !== '' && replaceRoute('scheduled', { from: value })}
+        />
+      </label>
+      {from !== '' && (
+        <a class="button" href={linkTo('scheduled')}>
+          Now
+        </a>
+      )}
+    </div>
+  )
+}
+
+function DueFrom({ from }: { readonly from: string }) {
   // The field has a date and a time without a zone, which `Date` reads in the browser's zone.
   const fromTime = Date.parse(from) >= 0 ? Date.parse(from) : undefined
   const resource = useResource(String(fromTime), 5_000, () => get<Agenda>('agenda', { from: fromTime, limit: listedMax }))
   const [ask, confirmation] = useConfirmation(resource.reload)
-  const [openedAt] = useState(() => new Date(Date.now() - new Date().getTimezoneOffset() * 60_000).toISOString().slice(0, 16))
   return (
     <>
-      <PageHeading
-        title="Scheduled"
-        about={`Times are in your time zone, ${timeZone}.`}
-        tools={
-          <div class="actions">
-            <label class="field inline">
-              <span>From</span>
-              <input
-                type="datetime-local"
-                value={from || openedAt}
-                onChange={({ currentTarget: { value } }) => value !== '' && replaceRoute('scheduled', { from: value })}
-              />
-            </label>
-            {from !== '' && (
-              <a class="button" href={linkTo('scheduled')}>
-                Now
-              </a>
-            )}
-          </div>
-        }
-      />
       <Loaded resource={resource}>
         {({ schedules, followUps, more, total, isPerformPaused }) => (
           <>
@@ -72,7 +88,7 @@ export function ScheduledPage({ parameters: { from = '' } }: { readonly paramete
               )}
               {more && (
                 <div class="card-foot">
-                  The next {followUps.length} of {formatCount(total)}. Choose a later time to see more.
+                  The next {followUps.length} of {formatCount(total)}. Search, or choose a later time, to see more.
                 </div>
               )}
             </Card>
@@ -82,69 +98,4 @@ export function ScheduledPage({ parameters: { from = '' } }: { readonly paramete
       {confirmation}
     </>
   )
-}
-
-function FollowUpTable({ followUps, ask }: { readonly followUps: readonly FollowUpView[]; ask(confirmation: Confirmation): void }) {
-  return (
-    <table class="follow-ups">
-      <thead>
-        <tr>
-          <th>Due</th>
-          <th>Command</th>
-          <th class="grows optional">Name or input</th>
-          <th class="optional">Sent by</th>
-          <th>State</th>
-          <th>
-            <span class="hidden">Action</span>
-          </th>
-        </tr>
-      </thead>
-      <tbody>
-        {followUps.map((followUp) => {
-          const { number, command, name, input, cause, tenant, state, dueAt, retryAt, attempts, lastFailure } = followUp
-          return (
-            <Fragment key={number}>
-              <tr>
-                <td>
-                  {formatTime(retryAt ?? dueAt)} <span class="muted">{formatRelative(retryAt ?? dueAt)}</span>
-                </td>
-                <td class="mono">{command}</td>
-                <td class="grows optional mono muted" title={input.slice(0, 1_000)}>
-                  {name ?? input.slice(0, 200)}
-                </td>
-                <td class="optional mono">
-                  {cause.schedule ??
-                    ('id' in cause && <a href={linkTo('commands', { command: cause.command, id: cause.id, tenant })}>{cause.command}</a>)}
-                </td>
-                <td>{lastFailure === null ? <Badge tone="info">{state}</Badge> : <Badge tone="warn">failed {attempts}×</Badge>}</td>
-                <td class="number">
-                  {state === 'waiting' && (
-                    <button type="button" class="button small" onClick={() => ask(cancellationOf(followUp))}>
-                      Cancel
-                    </button>
-                  )}
-                </td>
-              </tr>
-              {lastFailure !== null && (
-                <tr class="reason">
-                  <td colSpan={6}>{lastFailure.message}</td>
-                </tr>
-              )}
-            </Fragment>
-          )
-        })}
-      </tbody>
-    </table>
-  )
-}
-
-function cancellationOf({ number, command, name, id }: FollowUpView): Confirmation {
-  return {
-    question: 'Cancel this follow-up?',
-    consequence: 'A cancelled follow-up is never applied. This cannot be undone.',
-    subjects: [`${command} ${name ?? id}`],
-    label: 'Cancel the follow-up',
-    isDestructive: true,
-    run: () => post(`follow-ups/${number}/cancel`).then(() => ({ tone: 'good', text: 'Cancelled 1 follow-up.' })),
-  }
 }

@@ -5,10 +5,13 @@ import {
   type DueFollowUps,
   type DuePage,
   type FollowUpChanges,
-  type FollowUpFilter,
   type FollowUpSummary,
   isImmediatePage,
+  keyMemberOf,
   listedBytesMax,
+  rangeBytesMax,
+  type RangeFilter,
+  rangeRowsMax,
   type StoredFollowUp,
 } from '../../follow-up-contract.ts'
 import type { AppFile } from '../file.ts'
@@ -29,6 +32,10 @@ const dueRows = (
   columns: string,
 ): string => `select ${columns} from headrace_follow_up where lane = ?1 and due = ?2 and number > ?3 and ?2 <= ?4
   union all select ${columns} from headrace_follow_up where lane = ?1 and due > ?2 and due <= ?4 order by due, number limit ?5`
+
+/** A limit bounds the rows of a range. SQLite would read past an upper bound on `number` if ANALYZE had once found the table small. */
+const rangeRows = `(select number from headrace_follow_up where number > ?1 order by number limit ${rangeRowsMax})
+  cross join headrace_follow_up using (number)`
 
 export class FollowUps {
   readonly #file: AppFile
@@ -93,15 +100,24 @@ export class FollowUps {
     return (counted.get(lane, after.due, after.number, until, limit) as { n: number }).n
   }
 
-  list({ after, limit, name, command }: FollowUpFilter): StoredFollowUp[] {
+  list({ after, until, limit, name, command, key }: RangeFilter): StoredFollowUp[] {
     if (!this.#hasTables) return []
     const rows = this.#file
       .statement(
-        `select number, due, body, crc from headrace_follow_up
-         where number > ?1 and ${name === undefined ? '?2 is null' : 'name = ?2'} and (?3 is null or command = ?3) order by number limit ?4`,
+        `select number, due, body, crc from ${until === undefined ? 'headrace_follow_up' : rangeRows}
+         where number > ?1 and (?2 is null or number <= ?2) and ${name === undefined ? '?3 is null' : 'name = ?3'}
+         and (?4 is null or command = ?4) and (?5 is null or instr(body, ?5) > 0) order by number limit ?6`,
       )
-      .iterate(after, name ?? null, command ?? null, limit)
+      .iterate(after, until ?? null, name ?? null, command ?? null, keyMemberOf(key), limit)
     return this.#page(rows as Iterable<FollowUpRow>, listedBytesMax).rows
+  }
+
+  rangeEnd(after: number): number | null {
+    const end = this.#file.statement(`select max(number) as number from (
+      select number, sum(bytes) over (order by number) - bytes as before
+      from (select number, octet_length(body) as bytes from headrace_follow_up where number > ?1 order by number limit ?2)
+    ) where before < ?3`)
+    return (end.get(after, rangeRowsMax, rangeBytesMax) as { number: number | null }).number
   }
 
   #page(stored: Iterable<FollowUpRow>, bytesMax: number): { readonly rows: StoredFollowUp[]; readonly isFull: boolean } {
