@@ -3,12 +3,13 @@
  * page from bounded *parts*: the owner from ranges of rows, an agent from the partial pages of its partitions, and the
  * command line from the partial pages of a node.
  */
-import { listedBytesMax } from '../home/follow-up-contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { FollowUpSearch } from './follow-up-contract.ts'
 
 /** A partial search reads no further part after this many milliseconds, so that it ends well within the timeout of a request. */
 export const partialSearchMs = 500
+/** The follow-up with which a page reaches this size as JSON is the last one. */
+const pageBytesMax = 4 * 1024 ** 2
 
 interface Part {
   /** All matches up to `next`, in order of number. */
@@ -23,8 +24,7 @@ export async function fillPage<Page extends Part>(search: FollowUpSearch, read: 
   for (let after = search.after, bytes = 0; ;) {
     const part = await read({ ...search, after, limit: Math.max(1, search.limit - followUps.length), isPartial: true })
     for (const followUp of part.followUps) {
-      if (followUps.length === search.limit || bytes >= listedBytesMax)
-        return { ...part, followUps, next: followUps.at(-1)?.number ?? after }
+      if (followUps.length === search.limit || bytes >= pageBytesMax) return { ...part, followUps, next: followUps.at(-1)?.number ?? after }
       followUps.push(followUp)
       bytes += JSON.stringify(followUp).length
     }

@@ -13,8 +13,8 @@ export interface ListFilter {
   readonly name?: string
 }
 
-/** The list shortens a longer key, so that one key cannot widen every row. */
-const keyCharactersMax = 20
+/** The list shortens a key to the width that the other columns usually leave, so that one key cannot wrap every row. */
+const keyWidthOf = ({ columns }: Terminal): number => Math.max(12, columns - 68)
 
 const stateDescriptions: Readonly<Record<FollowUpDocument['state'], string>> = {
   waiting: 'waiting for its time or its turn',
@@ -29,8 +29,9 @@ export function printList(terminal: Terminal, page: FollowUpListDocument, { afte
   if (schedules.length > 0 && after === 0 && (key ?? name) === undefined)
     printTable(terminal, ['schedule', 'command', 'next', 'cron'], schedules.map(scheduleRow))
   const last = followUps.at(-1)
+  const rows = followUps.map((followUp) => followUpRow(followUp, keyWidthOf(terminal)))
   // The name is the last column, because it can be long, and must stay complete so that it can be copied.
-  if (last !== undefined) printTable(terminal, ['number', 'command', 'state', 'due', 'key', 'name'], followUps.map(followUpRow), ['right'])
+  if (last !== undefined) printTable(terminal, ['number', 'command', 'state', 'due', 'key', 'name'], rows, ['right'])
 
   const stored = `${pluralize(total, 'follow-up is', 'follow-ups are')} stored.`
   if (last === undefined) terminal.print(total === 0 ? 'No follow-ups.' : `No follow-up matches. ${stored}`)
@@ -52,9 +53,9 @@ function scheduleRow({ name, command, nextAt, cron, timezone }: ScheduleView): s
   return [name, command, nextAt === null ? 'never' : formatRelative(nextAt), `${cron} (${timezone})`]
 }
 
-function followUpRow({ number, command, state, dueAt, retryAt, attempts, key = '–', name }: FollowUpDocument): string[] {
+function followUpRow({ number, command, state, dueAt, retryAt, attempts, key = '–', name }: FollowUpDocument, keyWidth: number): string[] {
   const isRetrying = state === 'performing' && retryAt !== null
-  const shownKey = truncateText(key, keyCharactersMax)
+  const shownKey = truncateText(key, keyWidth)
   return [String(number), command, isRetrying ? `failed ${attempts}×` : state, formatRelative(retryAt ?? dueAt), shownKey, name ?? '–']
 }
 
