@@ -4,6 +4,7 @@ import { codeOf } from '../../../test/support/apps.ts'
 import { rangeRowsMax } from '../../home/follow-up-contract.ts'
 import { FollowUps as StoredFollowUps } from '../../home/sqlite/records/follow-ups.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { Backlog } from '../backlog/backlog.ts'
 import { forHomes, type HomeKind, hour, ScriptApp } from './test-support/script-app.ts'
 
 const version = { performOptions: { retryBaseMs: hour, retryMaxMs: hour } }
@@ -24,8 +25,8 @@ async function withFailedCall(home: HomeKind = 'sqlite') {
   return { script, service, calls, id, ref: { number } }
 }
 
-function spyOnStore<Name extends 'change' | 'list'>(name: Name) {
-  const spy = vi.spyOn(StoredFollowUps.prototype, name as 'list')
+function spyOnStore(name: 'change' | 'list') {
+  const spy = vi.spyOn(StoredFollowUps.prototype, name)
   onTestFinished(() => spy.mockRestore())
   return spy
 }
@@ -34,9 +35,11 @@ forHomes(['sqlite', 'postgres'], (home) => {
   test('a retry calls the service at once, with the same id and as the next attempt', async () => {
     const { script, service, calls, id, ref } = await withFailedCall(home)
     service.isDown = false
+    const wake = vi.spyOn(Backlog.prototype, 'wake')
+    onTestFinished(() => wake.mockRestore())
     expect(await script.app.followUps.retry(ref)).toMatchObject({ attempts: 1, lastFailure: { message: 'down' } })
-    // Advancing the clock would wake the loop, which the retry must do by itself.
-    await expect.poll(() => script.rows(), { timeout: 10_000 }).toHaveLength(2)
+    expect(wake).toHaveBeenCalled()
+    expect(await script.tagsAfter(0)).toEqual(['pay', 'charge'])
     expect(calls).toEqual([1, 2].map((attempt) => [id, attempt]))
     expect(await codeOf(script.app.followUps.retry(ref))).toBe('follow-up-unknown')
   })
