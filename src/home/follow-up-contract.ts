@@ -5,8 +5,19 @@
 
 /** The command or the schedule that sent a follow-up. */
 export type FollowUpCause =
-  | { readonly command: string; readonly id: string; readonly position: number; readonly schedule?: undefined }
+  | {
+      readonly command: string
+      readonly id: string
+      readonly position: number
+      /** The position of the first command of the flow. Absent if that command is the cause, and in the data of 0.4.0. */
+      readonly root?: number | undefined
+      readonly schedule?: undefined
+    }
   | { readonly schedule: string }
+
+/** Returns the position of the first command of a follow-up's flow. A scheduled command has none, because it begins a flow. */
+export const rootOf = (cause: FollowUpCause | undefined): number | undefined =>
+  cause === undefined || cause.schedule !== undefined ? undefined : (cause.root ?? cause.position)
 
 export interface FollowUpFailure {
   readonly code: string

@@ -22,8 +22,9 @@ import type { AttentionRequest, AttentionResult, ComponentGroup } from './attent
 import type { Finding } from './doctor-report-contract.ts'
 import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpSearch, FollowUpView } from './follow-up-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
-import type { Activity, CommandFilter, CommandPage, CommandStory } from './history-contract.ts'
 import type { FollowUpPage, NamedFollowUp, PartitionView, Routes } from './partition-contract.ts'
+import type { FoundSteps, StepSearch } from './flow-contract.ts'
+import type { Activity, CommandFilter, CommandPage, CommandStory, RejectionFilter, RejectionList } from './history-contract.ts'
 import type { WatchFields, WatchReply } from './watch-contract.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
@@ -334,6 +335,10 @@ export interface Operations {
   latestCommands?(filter: CommandFilter): Promise<CommandPage>
   /** Returns what is known about one command. Throws 'outcome-missing'. */
   commandStory?(ref: string): Promise<CommandStory>
+  /** Returns the steps that may belong to a flow. An agent builds the flow of a story from the steps of all partitions. */
+  flowSteps?(search: StepSearch): Promise<FoundSteps>
+  /** Lists the follow-ups that were rejected since the owner started. Throws 'parameter-invalid'. */
+  rejectedFollowUps?(filter: RejectionFilter): Promise<RejectionList>
   /** Returns the owner's recent activity, with the samples that ended after the given time. */
   activity?(after: number): Promise<Activity>
   /**
@@ -441,6 +446,8 @@ const operationTable = {
   agenda: { by: 'owner' },
   latestCommands: { by: 'owner' },
   commandStory: { by: 'owner' },
+  flowSteps: { by: 'owner' },
+  rejectedFollowUps: { by: 'owner' },
   activity: { by: 'owner' },
   componentAttention: { by: 'node' },
   actOnComponents: { by: 'node', once: true },

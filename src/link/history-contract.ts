@@ -1,6 +1,7 @@
 /** What operators see of the latest commands, and of the owner's recent activity. Times are in milliseconds since 1970. */
 import type { OutcomeStatus } from '../home/contract.ts'
-import type { FollowUpFailure } from '../home/follow-up-contract.ts'
+import type { FollowUpCause, FollowUpFailure } from '../home/follow-up-contract.ts'
+import type { Flow } from './flow-contract.ts'
 import type { FollowUpView } from './follow-up-contract.ts'
 
 /** 'waiting' means that the owner or home has the command, and that the command has no outcome yet. */
@@ -86,6 +87,37 @@ export interface CommandStory extends CommandSummary {
   readonly followUps: readonly CommandSummary[]
   /** The follow-ups of the command that still wait. */
   readonly scheduled: readonly FollowUpView[]
+  /** The position of the first command of the flow, if this command is a later step and its cause is known. */
+  readonly root?: number | undefined
+  /** The follow-ups at every depth, in all partitions. Absent unless the command has committed, and if the owner runs an earlier release. */
+  readonly flow?: Flow | undefined
+}
+
+export interface RejectionFilter extends Omit<CommandFilter, 'status' | 'before'> {
+  readonly code?: string | undefined
+}
+
+export interface RejectedFollowUp extends CommandSummary {
+  readonly code: string
+  readonly key: string
+  /** The detail of the rejection, cut to 500 characters. */
+  readonly detail: string | null
+  /** The input as JSON text. Null if it has more than 2,000 characters. */
+  readonly input: string | null
+  readonly cause: FollowUpCause
+  readonly dueAt: number
+}
+
+/** The follow-ups and scheduled commands that their handlers have rejected. */
+export interface RejectionList {
+  /** When the owner started. Earlier rejections may be missing. */
+  readonly since: number
+  /** The number of rejections for each command and code, regardless of the filter. The kind with the latest rejection is first. */
+  readonly kinds: readonly { readonly command: string; readonly code: string; readonly count: number; readonly lastAt: number }[]
+  /** The matching rejections, newest first. The owner keeps the latest 50 of each kind. */
+  readonly followUps: readonly RejectedFollowUp[]
+  /** Present if the app has partitions. The list leaves out these partitions, because their owners have not responded. */
+  readonly missingPartitions?: readonly number[]
 }
 
 /** The owner's work during about one second. */

@@ -121,6 +121,12 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
     'command',
     'code',
   ])
+  const followUpRejections = new Counters(
+    registry,
+    'headrace_rejected_follow_ups_total',
+    'Follow-ups and scheduled commands that their handlers rejected, by code. No caller receives these rejections.',
+    ['command', 'code'],
+  )
   const repeats = new Counters(
     registry,
     'headrace_repeated_outcomes_total',
@@ -209,6 +215,7 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
       if (event.repeated) repeats.add(1, name)
       else commandTime.observe(event.ms / 1_000, name, event.status)
     }),
+    on('headrace:follow-up-rejected', (event) => followUpRejections.add(1, command(event.command), event.code)),
     on('headrace:batch', (event) => {
       batchSize.observe(event.commands)
       batchTime.observe(event.ms / 1_000)

@@ -4,6 +4,7 @@ import type { CommandAddress } from '../link/contract.ts'
 import { publish } from '../std/diagnostics.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BatchResult } from './batch/batch.ts'
+import { followUpRejectionCode } from './history/rejections.ts'
 
 export function reportBatch(app: string, { outcomes, repeated, dead, times }: BatchResult, ms: number): void {
   const now = performance.now()
@@ -16,7 +17,7 @@ export function reportBatch(app: string, { outcomes, repeated, dead, times }: Ba
     repeated,
     waitMs: Math.max(0, ...[...outcomes.keys()].map(({ takenAt }) => now - ms - takenAt)),
   }))
-  for (const [command, outcome] of outcomes)
+  for (const [command, outcome] of outcomes) {
     publish('headrace:outcome', () => ({
       app,
       command: command.entry.command,
@@ -25,6 +26,10 @@ export function reportBatch(app: string, { outcomes, repeated, dead, times }: Ba
       ms: now - command.takenAt,
       repeated: repeated.has(command),
     }))
+    const code = followUpRejectionCode(command.entry, outcome)
+    if (code !== null && !repeated.has(command))
+      publish('headrace:follow-up-rejected', () => ({ app, command: command.entry.command, code }))
+  }
   for (const { command, key, id, position, code, message } of dead)
     publish('headrace:dead-letter', () => ({ app, command, key, id, position, code, message }))
 }

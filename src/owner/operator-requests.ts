@@ -99,6 +99,8 @@ export function ownerOperations({
     agenda: (filter) => inspection.agenda(filter),
     latestCommands: (filter) => history.latest(filter),
     commandStory: (ref) => history.story(ref),
+    flowSteps: (search) => history.flowSteps(search),
+    rejectedFollowUps: async (filter) => history.rejectedFollowUps(filter),
     activity: async (after) => history.activity(after),
     troubles: singleFlight(() => healthChecks.findings()),
     deadEvents: (options) => home.deadEvents(options),

@@ -28,7 +28,10 @@ export function callerId(scoped: string): string {
  * If a field selects the command's partition, callers may use one id in several partitions. The prefix then also
  * depends on the routing value, with which the key begins.
  */
-export function derivedIdPrefix({ id, key, command, tenant, followUp }: Entry, partitionBy = byTenant): string {
+export function derivedIdPrefix(
+  { id, key, command, tenant, followUp }: Pick<Entry, 'id' | 'key' | 'command' | 'tenant'> & { readonly followUp?: object | undefined },
+  partitionBy = byTenant,
+): string {
   if (followUp !== undefined) return digestOf(scopedId(command, `${tenant} `, callerId(id)))
   return digestOf(partitionBy === byTenant ? id : `${id} ${routingPrefixOf(key)}`)
 }

@@ -171,6 +171,7 @@ export class Owner implements Link {
     const recorder = new HistoryRecorder(dependencies.now)
     this.#recorder = recorder
     followUps.performs.onCallEnded = (call) => recorder.recordPerform(call)
+    followUps.onStored = (rows) => recorder.steps.addStored(rows)
     this.#loop = new Loop({
       ...dependencies,
       costHistory,
@@ -254,7 +255,8 @@ export class Owner implements Link {
           costHistory,
           queries: dependencies.queries.recent,
           followUps: this.followUpInspection,
-          commandNames: [...definition.commands.keys()],
+          definition,
+          loaded: followUps.loaded,
         }),
         relay: dependencies.queues.relay,
         healthChecks,

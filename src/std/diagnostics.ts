@@ -57,6 +57,8 @@ export interface DiagnosticEvents {
     readonly ms: number
     readonly repeated: boolean
   }
+  /** A handler has rejected a follow-up or a scheduled command, so no caller receives the rejection. */
+  'headrace:follow-up-rejected': { readonly app: string; readonly command: string; readonly code: string }
   /** A batch failed, and is retried or split. */
   'headrace:retry': { readonly app: string; readonly commands: number; readonly way: 'whole' | 'split' | 'alone'; readonly error: unknown }
   /**

@@ -126,8 +126,8 @@ describe.skipIf(missing !== null)(`the console in Chromium${missing === null ? '
     await page.getByLabel('Id', { exact: true }).fill(' pay-A-1047 ')
     await expect.poll(() => page.locator('tbody tr').count()).toBe(1)
     await page.getByRole('link', { name: 'pay-A-1047' }).click()
-    await see(page, /Follow-up order.expire is due in (29|30) min/)
-    await page.getByRole('link', { name: 'payment.charge' }).click()
+    await see(page, /Due in (29|30) min/)
+    await page.getByRole('alert').getByRole('link', { name: 'payment.charge' }).click()
 
     await see(page, 'Call 3 of perform failed')
     expect(await page.getByRole('alert').textContent()).toContain('acquirer maintenance')

@@ -12,6 +12,7 @@ import type { Terminal } from '../shell/terminal.ts'
 import { actOnEach, actOnFailing, type CallAction } from './actions.ts'
 import { type ListFilter, printFollowUp, printList } from './render.ts'
 import { pathOf, request, requestPage } from './requests.ts'
+import { addRejected } from './rejected.ts'
 
 type ListOptions = RemoteOptions & ListFilter & { readonly limit: number }
 type RefOptions = RemoteOptions & { readonly name?: string }
@@ -74,6 +75,8 @@ export function addScheduled(program: Command): void {
       .option('--all', 'all failing calls of one command, instead of numbers')
       .addOption(textOption('--command <name>', 'the command for --all'))
       .action(wrapAction<CallOptions>(async ({ terminal, options, args }) => actOnCalls(terminal, options, action, args)))
+
+  addRejected(group, textOption)
 
   addNodeOptions(group.command('allow-perform').description('let a restored or moved copy call outside services')).action(
     wrapAction<RemoteOptions>(async ({ terminal, options }) => allowPerform(terminal, options)),

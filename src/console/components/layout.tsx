@@ -23,7 +23,7 @@ export function PageHeading({ title, about, tools }: HeadingProps) {
   )
 }
 
-export function Card({ title, about, tools, children }: HeadingProps & { readonly children: ComponentChildren }) {
+export function Card({ title, about, tools, children }: HeadingProps & { readonly children?: ComponentChildren }) {
   return (
     <section class="card">
       <div class="heading">

@@ -3,6 +3,7 @@
  *
  *   GET /admin/commands?command=…&id=…&key=…&tenant=…&status=…&before=…&limit=100
  *   GET /admin/commands/story?ref=…
+ *   GET /admin/commands/rejected-follow-ups?command=…&code=…&id=…&key=…&tenant=…&limit=100
  *   GET /admin/commands/outcome?command=…&id=…&tenant=default&routingValue=…   what GET /outcomes returns to a caller of that tenant
  *   GET /admin/activity?after=0
  */
@@ -16,17 +17,17 @@ import { missingOutcomeError } from './outcomes.ts'
 
 export const historyRoutes: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
   const operations = laterOperations(link, ['latestCommands', 'commandStory', 'activity'], 'does not show its commands or its activity')
+  const { rejectedFollowUps } = laterOperations(link, ['rejectedFollowUps'], 'does not list rejected follow-ups')
 
   fastify.get<{ Querystring: QueryParameters }>('/commands', async ({ query }) =>
     operations.latestCommands({
-      command: textOf(query, 'command'),
-      id: textOf(query, 'id'),
-      key: textOf(query, 'key'),
-      tenant: textOf(query, 'tenant'),
+      ...filterOf(query),
       status: textOf(query, 'status') as CommandStatus | undefined,
       before: textOf(query, 'before'),
-      limit: pageOf(query).limit,
     }),
+  )
+  fastify.get<{ Querystring: QueryParameters }>('/commands/rejected-follow-ups', async ({ query }) =>
+    rejectedFollowUps({ ...filterOf(query), code: textOf(query, 'code') }),
   )
   fastify.get<{ Querystring: QueryParameters }>('/commands/story', async ({ query }) => operations.commandStory(requiredText(query, 'ref')))
   fastify.get<{ Querystring: QueryParameters }>('/commands/outcome', async ({ query }, reply) => {
@@ -45,6 +46,14 @@ export const historyRoutes: FastifyPluginAsync<{ readonly link: Link }> = async 
     operations.activity(parseWholeNumber('after', query['after'] ?? '0', Number.MAX_SAFE_INTEGER)),
   )
 }
+
+const filterOf = (query: QueryParameters) => ({
+  command: textOf(query, 'command'),
+  id: textOf(query, 'id'),
+  key: textOf(query, 'key'),
+  tenant: textOf(query, 'tenant'),
+  limit: pageOf(query).limit,
+})
 
 function requiredText(query: QueryParameters, name: string): string {
   const text = textOf(query, name)

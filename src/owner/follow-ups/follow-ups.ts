@@ -12,7 +12,7 @@
 import { isInternal } from '../../app/command.ts'
 import type { Definition } from '../../app/definition.ts'
 import type { Entry, Home } from '../../home/contract.ts'
-import { applyLane, type FollowUpSummary } from '../../home/follow-up-contract.ts'
+import { applyLane, type FollowUpSummary, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import type { PerformHost, PerformRunner } from '../../link/perform-contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { crashPoint } from '../../std/crash-point.ts'
@@ -66,6 +66,8 @@ export class FollowUps implements BatchFollowUps {
   readonly now: () => number
   /** Null if the app has no partitions. */
   readonly crossPartition: CrossPartition | null
+  /** Receives the rows that a commit has inserted or replaced. */
+  onStored: (rows: readonly StoredFollowUp[]) => void = () => {}
   readonly #dependencies: FollowUpDependencies
   readonly #loader: FollowUpLoader
   readonly #lifetime = new Lifetime()
@@ -241,6 +243,7 @@ export class FollowUps implements BatchFollowUps {
       this.#mustRecordLocation = false
       schedulesCommitted?.()
       this.#committed(plan)
+      this.onStored(changes.insert)
       this.performs.started(plan.started)
       this.placeholders.resume(plan.accepted)
       exchangeCommitted?.()

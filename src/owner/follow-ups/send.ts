@@ -10,7 +10,7 @@ import { serializeInput } from '../../app/input-json.ts'
 import type { Limits } from '../../app/options.ts'
 import { byTenant, partitionOfValue, routingPrefixOf, routingValueIn, routingValueOf } from '../../app/routing.ts'
 import type { Entry } from '../../home/contract.ts'
-import { applyLane, type FollowUpFailure, outgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { applyLane, type FollowUpFailure, outgoingLane, rootOf, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -74,7 +74,7 @@ export function sendsOf(entry: Entry, { send = [], cancel = [], routedCancels = 
   let bytes = 0
   for (const name of cancel) bytes += nameBytesOf(name, 'cancels', invalid)
   const { tenant, caller, traceparent } = entry
-  const cause = { command: entry.command, id: callerId(entry.id), position: entry.position }
+  const cause = { command: entry.command, id: callerId(entry.id), position: entry.position, root: rootOf(entry.followUp?.cause) }
   const partitionBy = commands.get(entry.command)?.options.partitionBy
   const idPrefix = send.length + routedCancels.length === 0 ? '' : derivedIdPrefix(entry, partitionBy)
   const callerBytes = Buffer.byteLength(caller)

@@ -2,6 +2,8 @@
  * Records what the owner does, as far as home does not store it. All records are bounded, and are lost when the owner
  * stops. Only `inspect.ts` reads them.
  */
+import type { Entry, StoredOutcome } from '../../home/contract.ts'
+import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
 import { partsOfId } from '../../home/history-search.ts'
 import type { FailedAttempt } from '../../link/history-contract.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
@@ -11,6 +13,8 @@ import type { EndedCall } from '../follow-ups/performs.ts'
 import { scopedId } from '../outcome.ts'
 import { ActivitySamples } from './activity-samples.ts'
 import { RecentCommands } from './recent-commands.ts'
+import { followUpRejectionCode, Rejections } from './rejections.ts'
+import { StepLog } from './step-log.ts'
 
 /** The failed attempts are kept for this many commands. Each command keeps its last `attemptsMax` attempts. */
 const failingCommandsMax = 500
@@ -30,6 +34,8 @@ export class HistoryRecorder {
   readonly startedAt = Date.now()
   readonly recent = new RecentCommands(performance.now())
   readonly samples = new ActivitySamples(performance.now())
+  readonly steps = new StepLog()
+  readonly rejections = new Rejections()
   readonly #attempts = new Map<string, readonly FailedAttempt[]>()
   readonly #performs = new Map<string, { readonly calls: number; readonly meanMs: number }>()
   /** The time of each redrive on the monotonic clock, by the position of the command. */
@@ -49,8 +55,9 @@ export class HistoryRecorder {
     const hasRedriven = this.#redrivenAt.size > 0
     let name = ''
     let sameName = 0
-    for (const [command, { status }] of outcomes) {
+    for (const [command, outcome] of outcomes) {
       if (repeated.size > 0 && repeated.has(command)) continue
+      const { status } = outcome
       const { entry, definition, takenAt } = command
       // The monotonic clock is more precise, but it misses the time that a command has waited in home or in a queue.
       let ms = Math.max(now - takenAt, wallTime - entry.acceptedAt - 1)
@@ -66,6 +73,7 @@ export class HistoryRecorder {
       else period[status] += 1
       samples.addLatency(ms)
       recent.add(entry, ownName, ms, period[status] <= inputsPerSampleMax)
+      if (entry.followUp !== undefined) this.#recordFollowUp(entry, entry.followUp, outcome, ms)
     }
     samples.addToName(name, sameName)
     if (outcomes.size > 0) period.batches += 1
@@ -84,6 +92,12 @@ export class HistoryRecorder {
         attempt: Math.max(1, entry.attempts),
       })
     }
+  }
+
+  #recordFollowUp(entry: Entry, origin: FollowUpOrigin, outcome: StoredOutcome, ms: number): void {
+    const code = followUpRejectionCode(entry, outcome)
+    this.steps.addFinished(entry, origin, outcome, code)
+    if (code !== null) this.rejections.add(entry, origin, outcome, code, ms)
   }
 
   /** The latency of a redriven command starts again, so that it does not include the time as a dead letter. */

@@ -1,5 +1,6 @@
 /** Puts together the story of one command from its outcome, its dead letter, its waiting entry and the owner's memory. */
 import type { Entry, Home, StoredOutcome } from '../../home/contract.ts'
+import { rootOf } from '../../home/follow-up-contract.ts'
 import { matchesId, partsOfId, summarizeOutcome } from '../../home/history-search.ts'
 import { deadLetterRef } from '../../link/attention.ts'
 import type { CommandStory, CommandSummary } from '../../link/history-contract.ts'
@@ -32,7 +33,7 @@ export async function storyOf(dependencies: StoryDependencies, ref: string): Pro
   const { outcome, waiting } = state
   const { id, position } = outcome ?? waiting
   const deadLetter = outcome?.status === 'failed' ? await home.deadLetter(position) : null
-  const details: CommandDetails | undefined = waiting ?? deadLetter ?? recorder.recent.at([position]).get(position)
+  const details: Partial<CommandDetails> | undefined = waiting ?? deadLetter ?? rememberedDetails(recorder, position)
   const stored = outcome === undefined ? summaryOfWaiting(waiting) : summaryOfOutcome(summarizeOutcome(outcome))
   const [summary] = withDetails([deadLetter === null ? stored : summaryOfDeadLetter(deadLetter)], recorder.recent)
   const retryAt = waiting === undefined ? undefined : backlog.retryAtOf(waiting.key)
@@ -42,6 +43,7 @@ export async function storyOf(dependencies: StoryDependencies, ref: string): Pro
   const sent = hasSent ? await commandsSentBy(dependencies, position) : []
   return {
     ...(summary as CommandSummary),
+    key: details?.key ?? null,
     acceptedAt: details?.acceptedAt ?? null,
     input: details?.input || null,
     caller: details?.caller || null,
@@ -61,7 +63,17 @@ export async function storyOf(dependencies: StoryDependencies, ref: string): Pro
     blocked: retryAt === undefined ? null : { retryAt },
     followUps: sent,
     scheduled: scheduled.filter((followUp) => !sent.some((command) => command.id === followUp.id)),
+    root: partsOfId(id).isFollowUp ? (rootOf(details?.followUp?.cause) ?? recorder.steps.rootOfStepAt(position)) : undefined,
   }
+}
+
+/** The owner remembers a rejected follow-up for longer than other commands. */
+function rememberedDetails({ recent, rejections }: HistoryRecorder, position: number): Partial<CommandDetails> | undefined {
+  const details = recent.at([position]).get(position)
+  const rejection = rejections.all.find((each) => each.position === position)
+  if (rejection === undefined) return details
+  const { key, input, cause, dueAt } = rejection
+  return { key, followUp: { cause, dueAt }, ...details, input: details?.input || (input ?? '') }
 }
 
 export function missingCommandError(ref: string): HeadraceError {
@@ -91,7 +103,7 @@ async function stateAfterRedrive(dependencies: StoryDependencies, ref: string): 
 async function causeOf(
   { home, recorder }: StoryDependencies,
   ref: string,
-  details: CommandDetails | undefined,
+  details: Partial<CommandDetails> | undefined,
 ): Promise<CommandStory['cause']> {
   const { tenant, isFollowUp } = partsOfId(ref)
   if (!isFollowUp) return { kind: 'caller' }

@@ -9,6 +9,10 @@ import type { RecentCommand, RecentCommands } from './recent-commands.ts'
 /** The number of ids that are looked up at once. In a SQLite file, each id may need its own row to be parsed. */
 const lookupsMax = 25
 
+const messageCharactersMax = 500
+
+export const shortened = (message: string | undefined): string | undefined => message?.slice(0, messageCharactersMax)
+
 /** Lets the owner's other work run. A read from a SQLite file does not. */
 export const yieldToLoop = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 

@@ -1,11 +1,24 @@
 /** The operations on the latest commands and the recent activity of all partitions. */
 import { invalidPlaceError } from '../../home/history-search.ts'
 import type { Operations } from '../../link/contract.ts'
-import type { Activity, ActivitySample, CommandFilter, CommandPage, CommandSummary, QueryActivity } from '../../link/history-contract.ts'
+import type { FoundSteps, StepSearch } from '../../link/flow-contract.ts'
+import type {
+  Activity,
+  ActivitySample,
+  CommandFilter,
+  CommandPage,
+  CommandSummary,
+  QueryActivity,
+  RejectionFilter,
+  RejectionList,
+} from '../../link/history-contract.ts'
 import { rounded } from '../../owner/history/activity-samples.ts'
 import { hotKeysMax } from '../../owner/history/activity.ts'
+import { withFlow } from '../../owner/history/flow.ts'
+import { newestFirst } from '../../owner/history/rejections.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
-import { lowestHead, type Owners, sumOf } from './owners.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { lowestHead, type OwnerRequest, type Owners, type RequestOptions, sumOf } from './owners.ts'
 
 /** A cursor has one place for each partition. These two places stand for the start and the end of a partition's commands. */
 const start = 's'
@@ -13,21 +26,66 @@ const end = 'e'
 /** The console requests the activity every second, and must not wait longer for one partition. In milliseconds. */
 const activityMsMax = 1_000
 const sampleMs = 1_000
+/** A story may search for steps twice, and must not wait for a partition for long. In milliseconds. */
+const stepsMsMax = 2_000
+/** The partitions share the limit on the steps of a flow, but each may return at least this many. */
+const stepsPerPartitionMin = 200
 
 /** `ownQueries` returns the queries that the agent itself has served. */
 export const historyOperations = (owners: Owners, ownQueries: () => readonly QueryActivity[]) =>
   ({
     latestCommands: (filter) => latestCommands(owners, filter),
-    commandStory: async (ref) =>
-      (await owners.search('outcome-missing', (owner) => owner.commandStory(ref))).reduce((a, b) => (b.at > a.at ? b : a)),
+    async commandStory(ref) {
+      const stories = await owners.search('outcome-missing', (owner) => owner.commandStory(ref))
+      const story = stories.reduce((a, b) => (b.at > a.at ? b : a))
+      return withFlow(story, (search) => flowSteps(owners, search))
+    },
+    flowSteps: (search) => flowSteps(owners, search),
+    rejectedFollowUps: (filter) => rejectedFollowUps(owners, filter),
     async activity(after) {
-      const requests = owners.askEach((owner) => owner.activity(after), { timeoutMs: activityMsMax })
-      const all = await Promise.all(requests.map((request) => request.catch(() => null)))
-      const responses = all.filter((each) => each !== null)
-      const missingPartitions = all.flatMap((each, index) => (each === null ? [index] : []))
+      const { responses, missingPartitions } = await askAvailable(owners, (owner) => owner.activity(after), { timeoutMs: activityMsMax })
       return { ...mergeActivities(responses, ownQueries(), after), missingPartitions }
     },
   }) satisfies Partial<Operations>
+
+/** Leaves out the partitions that do not respond, and those whose owners run a release without the operation. */
+async function askAvailable<Result>(owners: Owners, request: OwnerRequest<Result>, options?: RequestOptions) {
+  const results = await Promise.allSettled(owners.askEach(request, options))
+  for (const each of results)
+    if (each.status === 'rejected' && HeadraceError.is(each.reason) && each.reason.code === 'parameter-invalid') throw each.reason
+  return {
+    responses: results.flatMap((each) => (each.status === 'fulfilled' ? [each.value] : [])),
+    missingPartitions: results.flatMap(({ status }, index) => (status === 'rejected' ? [index] : [])),
+  }
+}
+
+async function flowSteps(owners: Owners, search: StepSearch): Promise<FoundSteps> {
+  const limit = Math.max(stepsPerPartitionMin, Math.ceil(search.limit / owners.count))
+  const { responses, missingPartitions } = await askAvailable(owners, (owner) => owner.flowSteps({ ...search, limit }), {
+    timeoutMs: stepsMsMax,
+  })
+  return {
+    steps: responses.flatMap(({ steps }) => steps),
+    areSendsKnown: responses.some(({ areSendsKnown }) => areSendsKnown),
+    isCut: responses.some(({ isCut }) => isCut),
+    missingPartitions,
+  }
+}
+
+async function rejectedFollowUps(owners: Owners, filter: RejectionFilter): Promise<RejectionList> {
+  const { responses, missingPartitions } = await askAvailable(owners, (owner) => owner.rejectedFollowUps(filter))
+  const all = responses.flatMap(({ kinds }) => kinds).sort((a, b) => b.lastAt - a.lastAt)
+  const kinds = [...groupBy(all, ({ command, code }) => `${command}/${code}`).values()]
+  return {
+    since: responses.length === 0 ? Date.now() : Math.max(...responses.map(({ since }) => since)),
+    kinds: kinds.map((same) => ({ ...same[0], count: sumOf(same, ({ count }) => count) })),
+    followUps: responses
+      .flatMap(({ followUps }) => followUps)
+      .sort(newestFirst)
+      .slice(0, filter.limit),
+    missingPartitions,
+  }
+}
 
 /**
  * An owner can continue a search only at the end of a page. So the first round only determines how many commands each

@@ -4,7 +4,10 @@ import { statusTones } from '../../components/layout.tsx'
 import { useRemembered } from '../../state/remembered.ts'
 import { linkTo, replaceRoute } from '../../state/route.ts'
 
-export type Filter = Readonly<Record<'id' | 'key' | 'tenant' | 'command' | 'status', string | undefined>>
+export type Filter = Readonly<Record<'id' | 'key' | 'tenant' | 'command' | 'status' | 'code', string | undefined>>
+
+/** This choice of the status filter shows a list of its own. Only that list has the filter `code`. */
+export const rejectedFollowUp = 'rejected follow-up'
 
 /** The pause in typing after which a search starts, in milliseconds. */
 const typingPauseMs = 300
@@ -25,7 +28,13 @@ export function Filters({ filter, names }: { readonly filter: Filter; readonly n
       <TextFilter label="Key" hint="Any key" value={filter.key} onChange={change('key')} />
       <TextFilter label="Tenant" hint="Any tenant" value={filter.tenant} onChange={change('tenant')} />
       <ListFilter label="Command" hint="Any command" options={names} value={filter.command} onChange={change('command')} />
-      <ListFilter label="Status" hint="Any outcome" options={Object.keys(statusTones)} value={filter.status} onChange={change('status')} />
+      <ListFilter
+        label="Status"
+        hint="Any outcome"
+        options={[...Object.keys(statusTones), rejectedFollowUp]}
+        value={filter.status}
+        onChange={change('status')}
+      />
     </search>
   )
 }

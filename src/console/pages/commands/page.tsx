@@ -10,13 +10,15 @@ import { useResource } from '../../state/resource.ts'
 import { linkTo, linkToCommand, type Route } from '../../state/route.ts'
 import { formatClock, formatDay, formatMs, formatTime } from '../../format.ts'
 import { FollowUpsOfKey } from '../scheduled/search.tsx'
-import { type Filter, Filters, useListLink } from './filters.tsx'
+import { type Filter, Filters, rejectedFollowUp, useListLink } from './filters.tsx'
+import { RejectedFollowUps } from './rejected.tsx'
 
 const pageLength = 50
 
 export function CommandsPage({ names, parameters }: { readonly names: readonly string[]; readonly parameters: Route['parameters'] }) {
   const { id, key, tenant, command, status } = parameters
-  const filter: Filter = { id, key, tenant, command, status }
+  const showsRejected = status === rejectedFollowUp
+  const filter: Filter = { id, key, tenant, command, status, code: showsRejected ? parameters['code'] : undefined }
   const filterText = withParameters('', filter)
   const [isPaused, setPaused] = useState(false)
   /** The list after "Search older commands", which no longer follows the new commands. */
@@ -24,9 +26,10 @@ export function CommandsPage({ names, parameters }: { readonly names: readonly s
   const older = extended?.filterText === filterText ? extended.page : null
   const isLive = !isPaused && older === null
   const list = useRef<HTMLElement>(null)
-  const resource = useResource<CommandPage>(filterText, 2_000, async (previous) => {
-    // A row must not move while the operator is about to choose it.
-    const isHeld = (): boolean => !isLive || list.current?.querySelector('tbody:focus-within') != null || isPointedAt(list.current)
+  // A row must not move while the operator is about to choose it.
+  const isHeld = (): boolean => !isLive || list.current?.querySelector('tbody:focus-within') != null || isPointedAt(list.current)
+  const resource = useResource<CommandPage | undefined>(filterText, 2_000, async (previous) => {
+    if (showsRejected) return undefined
     if (previous !== undefined && isHeld()) return previous
     const page = await search(filter)
     return previous !== undefined && isHeld() ? previous : page
@@ -51,14 +54,18 @@ export function CommandsPage({ names, parameters }: { readonly names: readonly s
       />
       <Filters filter={filter} names={[...new Set([...names, ...seen, ...(command ? [command] : [])])].sort()} />
       <section class="card" ref={list} aria-label="Commands">
-        <Loaded resource={{ ...resource, data: older ?? resource.data }}>
-          {(page) => (
-            <>
-              {page.commands.length > 0 ? <CommandTable commands={page.commands} /> : <NoCommands filter={filter} />}
-              <Older key={filterText} filter={filter} page={page} onLoad={(longer) => setExtended({ filterText, page: longer })} />
-            </>
-          )}
-        </Loaded>
+        {showsRejected ? (
+          <RejectedFollowUps filter={filter} isHeld={isHeld} />
+        ) : (
+          <Loaded resource={{ ...resource, data: older ?? resource.data }}>
+            {(page) => (
+              <>
+                {page.commands.length > 0 ? <CommandTable commands={page.commands} /> : <NoCommands filter={filter} />}
+                <Older key={filterText} filter={filter} page={page} onLoad={(longer) => setExtended({ filterText, page: longer })} />
+              </>
+            )}
+          </Loaded>
+        )}
       </section>
       {key && <FollowUpsOfKey commandKey={key} />}
     </>

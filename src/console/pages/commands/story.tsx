@@ -12,6 +12,7 @@ import { linkTo } from '../../state/route.ts'
 import { formatMs, formatRelative } from '../../format.ts'
 import { ActionButtons } from '../attention/actions.tsx'
 import { useListLink } from './filters.tsx'
+import { FlowCard, FlowNotice } from './flow.tsx'
 import { Timeline } from './timeline.tsx'
 
 export function StoryPage({ commandRef, onRepair }: { readonly commandRef: string; onRepair(): void }) {
@@ -45,9 +46,12 @@ export function StoryPage({ commandRef, onRepair }: { readonly commandRef: strin
               />
               <Reason story={story} />
               <div class="columns wide-first">
-                <Card title="Timeline">
-                  <Timeline story={story} />
-                </Card>
+                <div class="stack">
+                  <Card title="Timeline">
+                    <Timeline story={story} />
+                  </Card>
+                  {story.status === 'committed' && <FlowCard flow={story.flow} />}
+                </div>
                 <Details story={story} />
               </div>
             </>
@@ -63,9 +67,9 @@ function deadLetterItem({ command, id, deadLetter }: CommandStory) {
   return { ref: deadLetter?.ref ?? '', name: command, id, actions: ['redrive', 'drop'] as const }
 }
 
-/** Says why a command has not committed. */
-function Reason({ story: { status, code, outcome, deadLetter, blocked, attempts } }: { readonly story: CommandStory }) {
-  if (status === 'committed') return null
+/** Says why a command has not committed, or which of its later steps has a problem. */
+function Reason({ story: { status, code, outcome, deadLetter, blocked, attempts, flow } }: { readonly story: CommandStory }) {
+  if (status === 'committed') return flow === undefined ? null : <FlowNotice flow={flow} />
   const { detail } = (parseOrUndefined(outcome ?? '') ?? {}) as { detail?: string }
   if (status === 'rejected')
     return (

@@ -1,11 +1,11 @@
-/** The timeline of one command: its cause, its attempts, its outcome and its follow-ups. */
+/** The timeline of one command: its cause, its attempts and its outcome. */
 import type { ComponentChildren } from 'preact'
 import type { CommandStory } from '../../../link/history-contract.ts'
 import { Icon, type IconName } from '../../components/icon.tsx'
-import { StatusBadge, statusTones } from '../../components/layout.tsx'
+import { statusTones } from '../../components/layout.tsx'
 import type { Tone } from '../../components/states.tsx'
 import { linkTo, linkToCommand } from '../../state/route.ts'
-import { formatDay, formatExactClock, formatRelative, formatTime } from '../../format.ts'
+import { formatDay, formatExactClock, formatTime } from '../../format.ts'
 
 interface Step {
   readonly at: number | null
@@ -18,7 +18,7 @@ interface Step {
 }
 
 export function Timeline({ story }: { readonly story: CommandStory }) {
-  const steps = [...causeSteps(story), ...attemptSteps(story), ...performedSteps(story), outcomeStep(story), ...followUpSteps(story)]
+  const steps = [...causeSteps(story), ...attemptSteps(story), ...performedSteps(story), outcomeStep(story)]
   return (
     <ol class="timeline">
       {steps.map(({ at, tone, icon, title, note, code }, index) => (
@@ -38,7 +38,7 @@ export function Timeline({ story }: { readonly story: CommandStory }) {
   )
 }
 
-function causeSteps({ cause, acceptedAt }: CommandStory): Step[] {
+function causeSteps({ cause, acceptedAt, tenant }: CommandStory): Step[] {
   if (cause === null) return [{ at: null, tone: 'plain', icon: 'clock', title: 'Sent by the app itself' }]
   if (cause.kind === 'caller') return [{ at: acceptedAt, tone: 'plain', icon: 'forward', title: 'Accepted from a caller' }]
   const step = { at: cause.dueAt, tone: 'plain', icon: 'clock' } as const
@@ -53,7 +53,9 @@ function causeSteps({ cause, acceptedAt }: CommandStory): Step[] {
         ),
       },
     ]
-  const sender = cause.ref === null ? cause.command : <a href={linkToCommand(cause.ref)}>{cause.command}</a>
+  // A sender in another partition has no ref, but the search looks in all partitions.
+  const link = cause.ref === null ? linkTo('commands', { command: cause.command, tenant, id: cause.id }) : linkToCommand(cause.ref)
+  const sender = <a href={link}>{cause.command}</a>
   return [{ ...step, title: <>Due as a follow-up of {sender}</>, note: cause.id }]
 }
 
@@ -82,34 +84,4 @@ function outcomeStep({ status, at, code, deadLetter }: CommandStory): Step {
   if (status === 'rejected') return { at, tone, icon: 'minus', title: `Rejected with ${code}` }
   const attempts = deadLetter === null || deadLetter.attempts < 2 ? '' : ` after ${deadLetter.attempts} attempts`
   return { at, tone, icon: 'cross', title: `Became a dead letter${attempts}` }
-}
-
-function followUpSteps({ followUps, scheduled }: CommandStory): Step[] {
-  const applied = followUps.map(
-    ({ ref, at, command, status, code }): Step => ({
-      at,
-      tone: statusTones[status],
-      icon: 'forward',
-      title: (
-        <>
-          Follow-up <a href={linkToCommand(ref)}>{command}</a> <StatusBadge status={status} />
-        </>
-      ),
-      note: code,
-    }),
-  )
-  const waiting = scheduled.map(
-    ({ command, name, dueAt, lastFailure }): Step => ({
-      at: dueAt,
-      tone: lastFailure === null ? 'info' : 'warn',
-      icon: 'clock',
-      title: (
-        <>
-          Follow-up <a href={linkTo('scheduled')}>{command}</a> {dueAt > Date.now() ? `is due ${formatRelative(dueAt)}` : 'is due'}
-        </>
-      ),
-      note: lastFailure?.message ?? name,
-    }),
-  )
-  return [...applied, ...waiting]
 }

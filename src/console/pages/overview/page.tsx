@@ -7,6 +7,7 @@ import { Loaded } from '../../components/states.tsx'
 import { get } from '../../state/api.ts'
 import { useResource } from '../../state/resource.ts'
 import { formatMs, formatNumber } from '../../format.ts'
+import { RejectionCounts } from '../commands/rejected.tsx'
 import { Chart, type ChartKind } from './chart.tsx'
 import { Health } from './health.tsx'
 import { HotKeys, Nodes, OwnerTime, Partitions, Queries, Watchers } from './tables.tsx'
@@ -82,6 +83,7 @@ export function OverviewPage() {
         {activity.data !== undefined && (
           <div class="stack">
             <HotKeys keys={activity.data.hotKeys} />
+            {!isUnreachable && <RejectionCounts />}
             <Queries queries={activity.data.queries} />
             {!isUnreachable && <Watchers />}
           </div>
