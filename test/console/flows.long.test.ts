@@ -48,7 +48,7 @@ async function startAuction() {
   await app.start()
   afterTest(() => app.stop())
   const url = await server.listen({ port: 0, host: '127.0.0.1' })
-  return { url, bid: (id: string, left: number) => app.submit(bid, { lot: 'lot-17', left }, { id }) }
+  return { app, url, bid: (id: string, left: number) => app.submit(bid, { lot: 'lot-17', left }, { id }) }
 }
 
 test.skipIf(missing !== null)(
@@ -71,6 +71,12 @@ test.skipIf(missing !== null)(
     await expectAccessible(page)
     await page.getByRole('link', { name: 'wallet.credit' }).click()
     await page.getByText(/Rejected with wallet-closed. <img/).waitFor()
+
+    await auction.app.stop()
+    await auction.app.start()
+    await visit('commands?ref=lot.bid/default/bid-1')
+    await page.getByText('Steps may be missing').waitFor()
+    await page.getByText('A later step is failing').waitFor()
     expect(faults).toEqual([])
   },
 )
