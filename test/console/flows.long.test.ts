@@ -17,7 +17,7 @@ const token = 'a-token-of-some-length'
 const polling = { timeout: 30_000 }
 const hostile = '<img src=x onerror="document.title=1">\u001b[31m'
 
-async function startAuction() {
+async function startAuction(dataDir = temporaryFolder()) {
   const input = z.object({ lot: z.string(), left: z.number().default(0) })
   const common = { input, key: ({ lot }: { lot: string }) => lot }
   const charge = command('payment.charge', {
@@ -40,7 +40,7 @@ async function startAuction() {
     ...common,
     run: ({ input }) => accept(null, { send: [followUp(close, input), followUp(remind, input)] }),
   })
-  const app = defineApp({ name: 'auction', commands: [bid, close, charge, credit, remind], dataDir: temporaryFolder() })
+  const app = defineApp({ name: 'auction', commands: [bid, close, charge, credit, remind], dataDir })
   const server = Fastify({ forceCloseConnections: true })
   afterTest(() => server.close())
   await server.register(plugin, { app })
@@ -48,7 +48,7 @@ async function startAuction() {
   await app.start()
   afterTest(() => app.stop())
   const url = await server.listen({ port: 0, host: '127.0.0.1' })
-  return { app, url, bid: (id: string, left: number) => app.submit(bid, { lot: 'lot-17', left }, { id }) }
+  return { app, dataDir, url, bid: (id: string, left: number) => app.submit(bid, { lot: 'lot-17', left }, { id }) }
 }
 
 test.skipIf(missing !== null)(
@@ -73,10 +73,10 @@ test.skipIf(missing !== null)(
     await page.getByText(/Rejected with wallet-closed. <img/).waitFor()
 
     await auction.app.stop()
-    await auction.app.start()
-    await visit('commands?ref=lot.bid/default/bid-1')
-    await page.getByText('Steps may be missing').waitFor()
-    await page.getByText('A later step is failing').waitFor()
+    const restarted = await openTab(browser, await signInLink(await startAuction(auction.dataDir)))
+    await restarted.visit('commands?ref=lot.bid/default/bid-1')
+    await restarted.page.getByText('Steps may be missing').waitFor()
+    await restarted.page.getByText('A later step is failing').waitFor()
     expect(faults).toEqual([])
   },
 )
