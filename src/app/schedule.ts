@@ -8,7 +8,7 @@ export type Schedule<Sent extends AnyCommand = AnyCommand> = Sent extends unknow
   ? {
       /**
        * A cron expression with the fields minute, hour, day of the month, month and day of the week. An optional extra
-       * field at the start specifies the seconds.
+       * field at the start specifies the seconds. An expression that is ambiguous or can never fire is refused.
        */
       readonly cron: string
       /** The time zone of the cron expression, such as 'Europe/Berlin'. Default: UTC. */

@@ -20,7 +20,7 @@ import type { Layout, PartitionStatus } from '../home/partition-contract.ts'
 import type { DeadItem } from '../queue/outbox/feed-contract.ts'
 import type { AttentionRequest, AttentionResult, ComponentGroup } from './attention-contract.ts'
 import type { Finding } from './doctor-report-contract.ts'
-import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpSearch, FollowUpView } from './follow-up-contract.ts'
+import type { Agenda, AgendaFilter, FollowUpList, FollowUpRef, FollowUpSearch, FollowUpView, ScheduleView } from './follow-up-contract.ts'
 import type { HealthMetrics } from './health-contract.ts'
 import type { FollowUpPage, NamedFollowUp, PartitionView, Routes } from './partition-contract.ts'
 import type { FoundSteps, StepSearch } from './flow-contract.ts'
@@ -182,6 +182,8 @@ export interface AppDescription {
   readonly recovered: { readonly waiting: number; readonly redone: number }
   /** A message that states which command rate this machine can sustain. Absent if the machine has enough disk space and memory. */
   readonly room?: string
+  /** Present if the app has schedules. Their next times are those at which the description was made. */
+  readonly schedules?: readonly ScheduleView[]
   /** Present if the app has partitions. The layout may change later, which the operation `routes` reports. */
   readonly layout?: Layout
 }

@@ -55,6 +55,7 @@ import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { Performs } from './follow-ups/performs.ts'
 import { type CancelChecker, findNamedIn } from './follow-ups/missed-cancels.ts'
+import { listSchedules } from './follow-ups/schedules.ts'
 import { WriteHealth } from './health/write-health.ts'
 import { HistoryInspection } from './history/inspect.ts'
 import { HistoryRecorder } from './history/recorder.ts'
@@ -586,6 +587,7 @@ export function describeOwnedApp(
     limits,
     dataDir,
     recovered,
+    ...(definition.schedules?.size ? { schedules: listSchedules(definition, Date.now()) } : {}),
     ...(rateCheck.level !== 'ok' && { room: rateCheck.found }),
   }
 }

@@ -3,6 +3,7 @@ import { checkPartitionable } from '../app/partitioning.ts'
 import { type OpenAppOptions, openApp, type RunningApp } from '../cluster/open-app.ts'
 import { homeFileOf, homeServerOf } from '../home/file-locations.ts'
 import { refusePartitionedFiles } from '../home/sqlite/partition-layout.ts'
+import { announceSchedules } from '../owner/follow-ups/schedules.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { StartPartition } from './contract.ts'
 
@@ -11,7 +12,14 @@ export interface OpenNodeOptions extends OpenAppOptions {
 }
 
 /** Throws the errors of `openApp`, 'partitions-differ', or 'app-invalid' if the app uses a feature that partitions do not support. */
-export async function openNode({ startPartition, ...options }: OpenNodeOptions): Promise<RunningApp> {
+export async function openNode(options: OpenNodeOptions): Promise<RunningApp> {
+  const { definition, previousOwner, now = Date.now } = options
+  const node = await openAppOrAgent(options)
+  if (previousOwner === null) announceSchedules(definition, now())
+  return node
+}
+
+async function openAppOrAgent({ startPartition, ...options }: OpenNodeOptions): Promise<RunningApp> {
   const { definition, dataDir } = options
   if ((definition.partitions ?? 1) === 1) {
     if (homeServerOf(definition) === undefined) refusePartitionedFiles(homeFileOf({ ...definition, dataDir }).path, definition.name)

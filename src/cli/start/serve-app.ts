@@ -11,7 +11,7 @@ import { ChildSupervisor } from '../../process/child-supervisor.ts'
 import { NodeProcesses } from '../../process/node-processes.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
-import { formatDuration, pluralize } from '../../std/text/format.ts'
+import { formatDuration, formatZonedTime, pluralize } from '../../std/text/format.ts'
 import { aborted, withAbort } from '../../std/async/timeout.ts'
 import type { EdgeLaunchConfig } from './edge-main.ts'
 import { consoleCommand, reachableUrl } from '../console/sign-in-link.ts'
@@ -152,7 +152,7 @@ async function announce(
   log: FastifyBaseLogger,
 ): Promise<void> {
   const description = await link.describe()
-  const { name, commands, queries, dataDir, recovered, room: capacitySummary, layout } = description
+  const { name, commands, queries, dataDir, recovered, room: capacitySummary, layout, schedules = [] } = description
   // `performance.now()` counts from the start of the process, so its value is the startup time.
   const readyMs = performance.now()
   const consoleUrl = `${reachableUrl(operationsUrl ?? url)}/console/`
@@ -196,6 +196,10 @@ async function announce(
       : []),
     ['commands', commands.join(', ')],
     ['queries', queries.join(', ') || '–'],
+    ...schedules.map(({ name, nextAt, timezone }, index) => [
+      index === 0 ? 'schedules' : '',
+      `${name} ${dim(nextAt === null ? 'has no next time' : `next on ${formatZonedTime(nextAt, timezone)}`)}`,
+    ]),
   ]
   for (const line of formatTable(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()

@@ -13,9 +13,11 @@ import type { Schedule } from '../../app/schedule.ts'
 import type { ScheduleView } from '../../link/follow-up-contract.ts'
 import type { ScheduleRecord } from '../../queue/schedules/schedule-contract.ts'
 import { dueRule, startRule } from '../../queue/schedules/schedule-record.ts'
-import { type ScheduleTimes, scheduleTimes } from '../../queue/schedules/schedule-times.ts'
+import { endedMessage, type ScheduleTimes, scheduleTimes } from '../../queue/schedules/schedule-times.ts'
+import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
+import { formatZonedTime } from '../../std/text/format.ts'
 import { validateAs } from '../admission/validate.ts'
 import type { CommitPlan } from './commit-plan.ts'
 import { laneOf, type NewFollowUp, outgoingLaneOf } from './send.ts'
@@ -32,13 +34,41 @@ interface RunningSchedule {
 /** Throws 'option-invalid' if a cron expression, a time zone or an input of the app's schedules is invalid. */
 export async function checkSchedules(definition: Definition): Promise<void> {
   for (const [name, schedule] of definition.schedules ?? []) {
-    await scheduleTimes(name, schedule.cron, schedule.timezone)
+    scheduleTimes(name, schedule.cron, schedule.timezone)
     try {
       await validateAs(commandOf(definition, schedule), definition.options, followUpOf(definition, name, schedule, 0).row)
     } catch (error) {
       throw new HeadraceError('option-invalid', `The schedule '${name}' is not valid: ${errorMessage(error)}`, { cause: error })
     }
   }
+}
+
+export function listSchedules({ schedules }: Definition, now: number): ScheduleView[] {
+  return [...(schedules ?? [])].map(([name, { command, cron, timezone = 'UTC' }]) => ({
+    name,
+    command: command.name,
+    cron,
+    timezone,
+    nextAt: scheduleTimes(name, cron, timezone).after(now),
+  }))
+}
+
+/** Logs the next times. They share one notice, because the log omits notices that arrive in large numbers. */
+export function announceSchedules(definition: Definition, now: number): void {
+  const app = definition.name
+  const schedules = listSchedules(definition, now)
+  const times = schedules.flatMap(({ name, nextAt, timezone }) =>
+    nextAt === null ? [] : [`'${name}' on ${formatZonedTime(nextAt, timezone)}`],
+  )
+  if (times.length > 0)
+    publish('headrace:notice', () => ({
+      app,
+      level: 'info',
+      message: `The schedules fire next: ${times.join(', ')}.`,
+      details: { schedules },
+    }))
+  for (const { name, cron, nextAt } of schedules)
+    if (nextAt === null) publish('headrace:notice', () => ({ app, level: 'warn', message: endedMessage(name, cron) }))
 }
 
 const commandOf = ({ commands }: Definition, { command }: Schedule): AnyCommand => commands.get(command.name) as AnyCommand
@@ -61,7 +91,7 @@ export class AppSchedules {
   static async open(definition: Definition, stored: string | null): Promise<AppSchedules> {
     const running: RunningSchedule[] = []
     for (const [name, schedule] of definition.schedules ?? [])
-      running.push({ name, schedule, times: await scheduleTimes(name, schedule.cron, schedule.timezone), from: null, next: 0 })
+      running.push({ name, schedule, times: scheduleTimes(name, schedule.cron, schedule.timezone), from: null, next: 0 })
     return new AppSchedules(definition, running, new Map(JSON.parse(stored ?? '[]') as [string, ScheduleRecord][]))
   }
 
@@ -103,13 +133,7 @@ export class AppSchedules {
   }
 
   list(now: number): ScheduleView[] {
-    return this.#running.map(({ name, schedule: { command, cron, timezone = 'UTC' }, times }) => ({
-      name,
-      command: command.name,
-      cron,
-      timezone,
-      nextAt: times.after(now),
-    }))
+    return listSchedules(this.#definition, now)
   }
 
   /** Yields a schedule's times from `from` on, and before `until`. */

@@ -5,8 +5,8 @@ import { startRule, dueRule } from './schedule-record.ts'
 import { scheduleTimes } from './schedule-times.ts'
 
 const hour = (count: number): number => Date.UTC(2027, 0, 1) + count * 3_600_000
-const hourly = await scheduleTimes('s', '0 * * * *')
-const halfHourly = await scheduleTimes('s', '*/30 * * * *')
+const hourly = scheduleTimes('s', '0 * * * *')
+const halfHourly = scheduleTimes('s', '*/30 * * * *')
 
 /** Applies the rules in order to one schedule record. Returns, for each rule, whether the rule published a message. */
 function appended(...rules: ScheduleRule[]): boolean[] {
@@ -61,8 +61,8 @@ describe('the record of a schedule', () => {
     expect(appended(afterLatest(hour(0.5)), startRule(hourly, hour(3)), startRule(hourly, hour(3.1)))).toEqual([false, false, false])
   })
 
-  it('publishes nothing before the first scheduled time, however often a process starts', async () => {
-    const once = await scheduleTimes('s', '0 0 5 1 1 * 2027')
+  it('publishes nothing before the first scheduled time, however often a process starts', () => {
+    const once = scheduleTimes('s', '0 0 5 1 1 * 2027')
     expect(appended(...[1, 2, 6, 7].map((at) => startRule(once, hour(at))))).toEqual([false, false, true, false])
   })
 })
@@ -79,8 +79,8 @@ describe('the scheduled times around a daylight saving change, in minutes from t
     ['Australia/Lord_Howe', '2027-04-03T15:00Z', '*/30 * * * *', [-30, 0, 30]],
     ['Australia/Lord_Howe', '2027-10-02T15:30Z', '15,45 2 * * *', [0, 15]],
     ['America/Santiago', '2021-09-05T04:00Z', '@daily', [0]],
-  ])('do not depend on when a process starts: %s, %s, %s', async (zone, change, cron, minutes) => {
-    const times = await scheduleTimes('s', cron, zone)
+  ])('do not depend on when a process starts: %s, %s, %s', (zone, change, cron, minutes) => {
+    const times = scheduleTimes('s', cron, zone)
     const at = (minute: number): number => Date.parse(change) + minute * 60_000
     for (let minute = -60; minute < 60; minute += 5) {
       expect(Math.min(times.after(at(minute)) ?? 0, at(60))).toBe(at(minutes.find((each) => each > minute) ?? 60))

@@ -12,17 +12,18 @@ import { detach } from '../../std/async/detach.ts'
 import { type HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { retry, isRetryable } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
+import { escapeForDisplay } from '../../std/text/escape.ts'
 import { checkQueueName, queueClosed } from '../contract.ts'
 import type { PublishOptions } from '../message.ts'
 import type { ScheduleRule } from './schedule-contract.ts'
 import { startRule, dueRule } from './schedule-record.ts'
-import { type ScheduleTimes, scheduleTimes } from './schedule-times.ts'
+import { endedMessage, type ScheduleTimes, scheduleTimes } from './schedule-times.ts'
 
 export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'headers'> {
   readonly topic: string
   /**
    * A cron expression with the fields minute, hour, day of the month, month and day of the week. An optional extra
-   * field at the start specifies the seconds.
+   * field at the start specifies the seconds. An expression that is ambiguous or can never fire is refused.
    */
   readonly cron: string
   /** The time zone of the cron expression, such as 'Europe/Berlin'. Default: UTC. */
@@ -75,9 +76,10 @@ export class Schedules {
       checkQueueName('schedule', name)
       checkNames(`The schedule '${name}'`, schedule, ['topic', 'cron', 'timezone', 'message', 'key', 'priority', 'headers'])
       const definition = { ...schedule }
-      const times = await scheduleTimes(name, definition.cron, definition.timezone)
-      this.#lifetime.throwIfClosed()
+      const times = scheduleTimes(name, definition.cron, definition.timezone)
       const now = Date.now()
+      if (times.after(now) === null)
+        process.emitWarning(escapeForDisplay(endedMessage(name, definition.cron)), { code: 'HEADRACE_SCHEDULE_ENDED' })
       const begin = (): Promise<void> => this.#options.append(name, new Date(times.upTo(now) ?? now), definition, startRule(times, now))
       await this.#retry(begin, this.#lifetime, (failure, attempts) => isRetryable(failure) && attempts < startAttemptsMax)
       this.#lifetime.throwIfClosed()

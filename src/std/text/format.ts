@@ -1,4 +1,4 @@
-/** Formats numbers, sizes and durations for people. */
+/** Formats numbers, sizes, durations and times for people. */
 
 /** The number formatter is created on first use, because creating the first formatter in a process takes about 20 ms. */
 let integerFormat: Intl.NumberFormat | undefined
@@ -48,4 +48,12 @@ export function formatPeriod(ms: number): string {
   const units = Object.entries({ day: 86_400_000, hour: 3_600_000, minute: 60_000, second: 1_000 })
   const unit = units.find(([, unitMs]) => ms % unitMs === 0)
   return unit === undefined ? formatDuration(ms) : pluralize(ms / unit[1], unit[0])
+}
+
+/** Formats a time as the clocks of a time zone show it: Sat 2030-06-01 03:00 Europe/Berlin. Seconds appear unless they are 0. */
+export function formatZonedTime(ms: number, timeZone: string): string {
+  const date = new Date(ms)
+  const weekday = date.toLocaleString('en-US', { timeZone, weekday: 'short' })
+  // The Swedish format is that of ISO 8601.
+  return `${weekday} ${date.toLocaleString('sv-SE', { timeZone }).replace(/:00$/, '')} ${timeZone}`
 }
