@@ -35,6 +35,8 @@ export type { AppDefinition, EventOptions, EventTopic, LogEventOptions } from '.
 export type { FollowUp, FollowUpOptions, FollowUps, RoutedCancel, SentCommand } from './app/follow-up.ts'
 export { followUp } from './app/follow-up.ts'
 export type { CallerRequest, IdentifyOptions } from './app/identify-caller.ts'
+export type { NextCronTimeOptions } from './app/next-cron-time.ts'
+export { nextCronTime } from './app/next-cron-time.ts'
 export type { AppOptions, LimitName, Limits, ResolvedOptions } from './app/options.ts'
 export type { CallRate, Perform, PerformContext, PerformError, PerformOptions } from './app/perform.ts'
 export type { RetryLaterOptions } from './app/perform-retry.ts'
