@@ -88,6 +88,11 @@ export interface StoredOutcome {
 export interface DeadLetter extends Omit<Entry, 'suspect'> {
   readonly code: string
   readonly message: string
+  /**
+   * Where the handler or `perform` threw: the error's class, its causes, and the first stack frames in the app's code,
+   * one per line. Absent if the thrown value was not an `Error`, or was Headrace's own error without such a frame.
+   */
+  readonly stack?: string | undefined
   readonly diedAt: number
   /** True if this dead letter blocks the later commands with the same key. */
   readonly blocks: boolean

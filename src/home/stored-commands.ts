@@ -44,7 +44,7 @@ function newerCommandState(
 
 /** Converts a dead letter back to a waiting command, and resets its failure counters. */
 function redrivenEntry(deadLetter: DeadLetter): Entry {
-  const { code: _code, message: _message, diedAt: _diedAt, blocks: _blocks, ...entry } = deadLetter
+  const { code: _code, message: _message, stack: _stack, diedAt: _diedAt, blocks: _blocks, ...entry } = deadLetter
   return { ...entry, attempts: 0, kills: 0, suspect: false }
 }
 

@@ -16,6 +16,8 @@ export interface AttentionItem {
   readonly code: string | null
   /** What happened, in the words of the error if there is one. */
   readonly message: string
+  /** Where the app's code threw, as in `DeadLetter`. */
+  readonly stack?: string | undefined
   /** When it happened. Null if that is not known. */
   readonly at: number | null
   /** Further facts, such as the key and the number of attempts, each with a short label. */

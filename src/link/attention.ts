@@ -113,13 +113,15 @@ async function listDeadLetters(node: Node, limit: number): Promise<AttentionItem
 export const deadLetterRef = ({ position, diedAt, key, blocks }: Pick<DeadLetter, 'position' | 'diedAt' | 'key' | 'blocks'>): string =>
   refOf('letter', position, diedAt, digestOfNames(key), Number(blocks))
 
-function deadLetterItem({ position, id, key, command, tenant, input, attempts, code, message, diedAt, blocks }: DeadLetter): AttentionItem {
+function deadLetterItem(deadLetter: DeadLetter): AttentionItem {
+  const { position, id, key, command, tenant, input, attempts, code, message, stack, diedAt, blocks } = deadLetter
   return {
     ref: deadLetterRef({ position, diedAt, key, blocks }),
     name: command,
     id: callerIdOf(id),
     code,
     message,
+    stack,
     at: diedAt,
     facts: [
       ['Key', key],

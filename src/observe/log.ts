@@ -95,8 +95,11 @@ export function logEvents(app: string, logger: Logger, options: LogOptions = {})
 
   const closers = [
     on('headrace:notice', (event, leftOut) => logger[event.level]({ app, ...event.details, ...leftOut }, event.message)),
-    on('headrace:dead-letter', ({ command, key, id, position, code, message }, leftOut) =>
-      logger.error({ app, command, key, id, position, code, ...leftOut }, `Command '${command}' was dead-lettered: ${message}`),
+    on('headrace:dead-letter', ({ command, key, id, position, code, message, stack }, leftOut) =>
+      logger.error(
+        { app, command, key, id, position, code, ...(stack && { stack }), ...leftOut },
+        `Command '${command}' was dead-lettered: ${message}`,
+      ),
     ),
     on('headrace:retry', ({ commands, way, error }, leftOut) =>
       logThrown(error, (err) => logger.warn({ app, commands, way, err, ...leftOut }, retryMessages[way])),
@@ -131,8 +134,9 @@ function logFailedCalls(app: string, logger: Logger, createBudget: () => () => O
     budgets.set(command, takeLine)
     const leftOut = takeLine()
     if (leftOut === null) return
-    const fields = { app, command, id, attempt, code: failure.code, ms: roundToTenths(ms), ...leftOut }
-    logger.warn(fields, `A call of perform of '${command}' failed: ${failure.message}`)
+    const { code, message, stack } = failure
+    const fields = { app, command, id, attempt, code, ms: roundToTenths(ms), ...(stack && { stack }), ...leftOut }
+    logger.warn(fields, `A call of perform of '${command}' failed: ${message}`)
   })
 }
 

@@ -30,8 +30,8 @@ export function reportBatch(app: string, { outcomes, repeated, dead, times }: Ba
     if (code !== null && !repeated.has(command))
       publish('headrace:follow-up-rejected', () => ({ app, command: command.entry.command, code }))
   }
-  for (const { command, key, id, position, code, message } of dead)
-    publish('headrace:dead-letter', () => ({ app, command, key, id, position, code, message }))
+  for (const { command, key, id, position, code, message, stack } of dead)
+    publish('headrace:dead-letter', () => ({ app, command, key, id, position, code, message, stack }))
 }
 
 export function reportRetry(app: string, commands: number, strategy: 'whole' | 'split' | 'alone', error: unknown): void {

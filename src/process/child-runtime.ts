@@ -30,6 +30,9 @@ const orphanGuard = (ppid: number): string => `
     if (process.ppid !== ${ppid}) process.kill(process.pid, 'SIGKILL')
   }, 250)`
 
+/** With the default of 10 frames, the stack of a failed statement would end before it reaches the app's code. */
+const stackFramesMin = 30
+
 export interface RunningChild extends Listening {
   /** Stops the child. `failing` is true if the node is shutting down because of a fatal error. */
   stop(failing: boolean): Promise<void>
@@ -41,6 +44,7 @@ export interface RunningChild extends Listening {
  */
 export function runAsChild<Config extends object>(start: (config: Config, parent: ParentChannel) => Promise<RunningChild>): void {
   showCrashes()
+  Error.stackTraceLimit = Math.max(Error.stackTraceLimit, stackFramesMin)
   const { ppid } = process
   // Ignore termination signals. Ctrl-C reaches all processes of the node, but only the parent decides when a child stops.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})

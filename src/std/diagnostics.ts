@@ -74,6 +74,8 @@ export interface DiagnosticEvents {
     readonly position: number
     readonly code: string
     readonly message: string
+    /** Where the app's code threw, as in the dead letter. */
+    readonly stack?: string | undefined
   }
   /**
    * `perform` is about to be called in this process. A tracing subscriber may replace `run` with a wrapper, which must
@@ -87,7 +89,7 @@ export interface DiagnosticEvents {
     readonly id: string
     readonly attempt: number
     readonly ms: number
-    readonly failure: { readonly code: string; readonly message: string } | null
+    readonly failure: { readonly code: string; readonly message: string; readonly stack?: string | undefined } | null
   }
   /** Waiting commands were persisted in home. */
   'headrace:append': { readonly app: string; readonly commands: number; readonly ms: number }

@@ -18,7 +18,7 @@ import {
 } from '../../link/dead-letters/inspect.ts'
 import { localDeadLetters } from '../shell/home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
-import { causeFields, printFields, printValue } from '../shell/details.ts'
+import { causeFields, printFields, printLines, printValue } from '../shell/details.ts'
 import { integerParser } from '../shell/flags.ts'
 import { addNodeOptions } from '../shell/node-flags.ts'
 import type { RemoteOptions } from '../shell/node-requests.ts'
@@ -239,6 +239,7 @@ async function show(terminal: Terminal, options: Options, position: number): Pro
     'error': `${terminal.style('red', deadLetter.code)}  ${deadLetter.message}`,
     'redrive': redriveEffect(deadLetter),
   })
+  if (deadLetter.stack !== undefined) printLines(terminal, 'stack', deadLetter.stack)
   printValue(terminal, 'input', deadLetter.input)
   if (followUp?.performed !== undefined) printValue(terminal, 'result of perform', followUp.performed)
   return exitCodes.ok

@@ -10,9 +10,13 @@ export function printFields(terminal: Terminal, fields: Readonly<Record<string, 
 
 /** Prints a value as indented JSON under a heading. */
 export function printValue(terminal: Terminal, heading: string, value: unknown): void {
+  printLines(terminal, heading, JSON.stringify(value, null, 2))
+}
+
+export function printLines(terminal: Terminal, heading: string, text: string): void {
   terminal.print()
   terminal.print(`  ${terminal.style('dim', heading)}`)
-  for (const line of JSON.stringify(value, null, 2).split('\n')) terminal.print(`  ${line}`)
+  for (const line of text.split('\n')) terminal.print(`  ${line}`)
 }
 
 /** Returns the fields that name the command or the schedule that has sent a follow-up. */

@@ -1,6 +1,6 @@
 /**
- * The human-readable logger of `headrace start`. It writes one line per event to standard error, and implements
- * Fastify's logger interface.
+ * The human-readable logger of `headrace start`. It writes one line per event to standard error, followed by the
+ * event's stack if it has one. It implements Fastify's logger interface.
  */
 import type { FastifyBaseLogger } from 'fastify'
 import { errorMessage, isError } from '../../std/errors/thrown-values.ts'
@@ -17,17 +17,19 @@ export function createConsoleLog(terminal: Terminal, level: LogLevel): FastifyBa
     const style = writerLevel === 'warn' ? 'yellow' : writerLevel === 'error' || writerLevel === 'fatal' ? 'red' : 'dim'
     return (...args) => {
       const [fields, message] = typeof args[0] === 'string' ? [{}, args[0]] : [args[0] as object, String(args[1] ?? '')]
+      const { stack, ...inline } = fields as { readonly stack?: unknown }
       const time = new Date().toISOString().slice(11, 23)
       terminal.note(
         [
           `  ${terminal.style('dim', time)}`,
           terminal.style(style, writerLevel.padEnd(5)),
           message,
-          terminal.style('dim', formatFields(fields)),
+          terminal.style('dim', formatFields(inline)),
         ]
           .join('  ')
           .trimEnd(),
       )
+      if (typeof stack === 'string') for (const line of stack.split('\n')) terminal.note(`      ${terminal.style('dim', line)}`)
     }
   }
   const log = {

@@ -1,4 +1,4 @@
-/** Describes where an error comes from, for an operator. The description is never stored in home. */
+/** Describes where an error comes from, for an operator. Callers never receive the description. */
 import { pathToFileURL } from 'node:url'
 import { sep } from 'node:path'
 import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/errors/thrown-values.ts'

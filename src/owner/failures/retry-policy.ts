@@ -22,6 +22,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { failedOutcome } from '../outcome.ts'
 import type { Command } from '../command.ts'
+import { originOf } from './error-origin.ts'
 
 export const retriesDefault = 3
 /** How long after its acceptance a command may wait for a node whose app defines that command, in milliseconds. */
@@ -178,7 +179,7 @@ export function toDeadLetter(command: Command, entry: Entry, error: unknown, may
   const { code, message } = failureOf(error)
   const blocks = mayBlock && command.definition?.options.onDeadLetter === 'block'
   const { suspect: _, ...fields } = entry
-  const deadLetter = { ...fields, code, message, diedAt: Date.now(), blocks }
+  const deadLetter = { ...fields, code, message, stack: stackOf(entry, error), diedAt: Date.now(), blocks }
   return { command, entry, blocks, retryAt: null, outcome: failedOutcome(entry, code), deadLetter, error }
 }
 
@@ -186,6 +187,13 @@ export function toDeadLetter(command: Command, entry: Entry, error: unknown, may
 export function unwantedRejectionError({ entry, definition }: Command, { code, detail }: Rejected<string>): HeadraceError | null {
   if (entry.followUp === undefined || definition?.options.onRejected !== 'dead-letter') return null
   return new HeadraceError('follow-up-rejected', `The follow-up was rejected with ${code}${detail === undefined ? '.' : `: ${detail}`}`)
+}
+
+function stackOf({ followUp }: Entry, error: unknown): string | undefined {
+  if (followUp?.failure !== undefined) return followUp.failure.stack
+  const origin = originOf(error) ?? undefined
+  // Without a frame of the app, the origin of Headrace's own error would only repeat the message.
+  return HeadraceError.is(error) && !origin?.includes('\nat ') ? undefined : origin
 }
 
 /**

@@ -56,6 +56,7 @@ export async function storyOf(dependencies: StoryDependencies, ref: string): Pro
       ref: deadLetterRef(deadLetter),
       code: deadLetter.code,
       message: deadLetter.message,
+      stack: deadLetter.stack,
       diedAt: deadLetter.diedAt,
       attempts: deadLetter.attempts,
       blocks: deadLetter.blocks,

@@ -107,7 +107,7 @@ export function Group({ group, ask }: { readonly group: AttentionGroup; readonly
 }
 
 function Item({ kind, item, ask }: { readonly kind: AttentionKind; readonly item: AttentionItem; readonly ask: Ask }) {
-  const { name, id, code, message, at, facts, payload, commandRef } = item
+  const { name, id, code, message, stack, at, facts, payload, commandRef } = item
   const [isOpen, setOpen] = useState(false)
   return (
     <div class="item">
@@ -122,6 +122,7 @@ function Item({ kind, item, ask }: { readonly kind: AttentionKind; readonly item
         <details onToggle={(event) => setOpen(event.currentTarget.open)}>
           <summary>Details {!isOpen && payload !== null && <span class="mono">{payload.slice(0, 200)}</span>}</summary>
           {isOpen && <Facts facts={facts} />}
+          {isOpen && stack !== undefined && <Code label="the stack" text={stack} />}
           {isOpen && payload !== null && <Code label="the data" text={payload} isJson />}
         </details>
       )}

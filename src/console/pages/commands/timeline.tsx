@@ -77,11 +77,12 @@ function performedSteps({ performed }: CommandStory): Step[] {
   return performed == null ? [] : [{ at: null, tone: 'plain', icon: 'check', title: 'perform returned', code: performed }]
 }
 
-function outcomeStep({ status, at, code, deadLetter }: CommandStory): Step {
+function outcomeStep({ status, at, code, deadLetter, attempts: failed }: CommandStory): Step {
   const tone = statusTones[status]
   if (status === 'waiting') return { at: null, tone, icon: 'clock', title: 'Waiting' }
   if (status === 'committed') return { at, tone, icon: 'check', title: 'Committed' }
   if (status === 'rejected') return { at, tone, icon: 'minus', title: `Rejected with ${code}` }
   const attempts = deadLetter === null || deadLetter.attempts < 2 ? '' : ` after ${deadLetter.attempts} attempts`
-  return { at, tone, icon: 'cross', title: `Became a dead letter${attempts}` }
+  // The steps of the failed attempts have the stack too, but a restart loses those steps.
+  return { at, tone, icon: 'cross', title: `Became a dead letter${attempts}`, code: failed.length === 0 ? deadLetter?.stack : undefined }
 }
