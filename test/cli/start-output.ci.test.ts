@@ -40,8 +40,6 @@ test('the terminal shows the next times and a stack, and only operators get that
   expect(await first.line(/schedules/)).toBe('  schedules  century-report next on Fri 2100-01-01 03:00 Europe/Berlin')
   const failed = await post(`http://127.0.0.1:${port}`, 'lot.feature', 'a', { id: 'vase' })
   await expect.poll(first.output, { timeout: 10_000 }).toMatch(new RegExp(`dead-lettered.*\n +TypeError\n +${frame.source}`))
-  await post(`http://127.0.0.1:${port}`, 'lot.count', 'b', { id: 'vase' })
-  await expect.poll(first.output, { timeout: 10_000 }).toMatch(/at run \(.*app\.ts:10:/)
   first.child.kill()
   await first.ended
 
@@ -51,6 +49,10 @@ test('the terminal shows the next times and a stack, and only operators get that
   expect((await headrace(['dlq', 'show', position, '--url', node.url])).stdout).toMatch(new RegExp(`stack\n +TypeError\n +${frame.source}`))
   for (const path of [`dead-letters/${position}`, 'attention', `commands/story?ref=${encodeURIComponent('lot.feature/default/a')}`])
     expect(JSON.stringify((await get(`${node.url}/admin/${path}`)).body), path).toMatch(frame)
+
+  // The first start would hide a stack that is too short, because compiling the app also raises the number of frames.
+  await post(node.url, 'lot.count', 'b', { id: 'vase' })
+  await expect.poll(node.output, { timeout: 10_000 }).toMatch(/at run \(.*app\.ts:10:/)
 
   const repeated = await post(node.url, 'lot.feature', 'a', { id: 'vase' })
   for (const response of [failed, repeated, await get(`${node.url}/outcomes/lot.feature/a`)]) {

@@ -97,6 +97,7 @@ for (const form of ['batch', 'run'] as const) {
           kills: 0,
           code: 'handler-failed',
           message: 'note 13 is poisoned',
+          stack: expect.stringContaining('test/support/apps.ts:'),
           diedAt: expect.any(Number),
           blocks: false,
         },
