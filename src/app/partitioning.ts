@@ -13,6 +13,7 @@ import { partitionsMax } from './routing.ts'
 interface Definition {
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly queries: ReadonlyMap<string, AnyQuery>
+  readonly partitions?: number | undefined
   readonly databases: readonly DatabaseHandle[]
   readonly queue: { readonly engine: string } | null
   readonly log?: LogEngine | null | undefined
@@ -38,7 +39,7 @@ export function partitionCountOf(partitions: number | undefined, databases: read
 }
 
 /** Throws 'app-invalid' unless the app can run in partitions. */
-export function checkPartitionable({ commands, queries, databases, queue, log = null }: Definition): void {
+export function checkPartitionable({ commands, queries, databases, queue, log = null, partitions = 1 }: Definition): void {
   const refuse = (message: string): never => {
     throw new HeadraceError('app-invalid', message)
   }
@@ -58,6 +59,11 @@ export function checkPartitionable({ commands, queries, databases, queue, log = 
   const remedy = "Add partitionBy: 'tenant', or the name of a field of its input. partitionBy of the app sets the default."
   for (const { name, options } of commands.values())
     if (options.partitionBy === undefined) refuse(`The app has partitions, but command '${name}' has no partitionBy. ${remedy}`)
+  for (const { name, options } of commands.values())
+    if ((options.performOptions?.rate?.calls ?? partitions) < partitions)
+      refuse(
+        `The ${partitions} partitions cannot share performOptions.rate of command '${name}'. Allow at least ${partitions} calls, in a longer period.`,
+      )
   if (sharesTables(databases)) return
   for (const { name, definition } of queries.values())
     if (definition.partitionBy === undefined)

@@ -42,7 +42,7 @@ export interface PerformError {
   readonly attempts: number
 }
 
-/** Allows `calls` calls in any `seconds` seconds. The calls are spaced evenly. */
+/** Allows `calls` calls in any `seconds` seconds. The calls are spaced evenly, and at most a minute apart. */
 export interface CallRate {
   readonly calls: number
   readonly seconds: number
@@ -98,4 +98,6 @@ function checkRate(label: string, rate: CallRate | undefined): void {
   checkOptions(label, rate, ['calls', 'seconds'])
   checkInteger(`calls in ${label}`, rate.calls, 1, 1_000_000)
   checkInteger(`seconds in ${label}`, rate.seconds, 1, 86_400)
+  // Each new owner waits for one interval, so frequent deployments would stop a slower rate.
+  if (rate.seconds > 60 * rate.calls) throw new HeadraceError('option-invalid', `${label} must allow at least one call per minute.`)
 }

@@ -63,6 +63,9 @@ export function isOwnerLate({
   return ownership !== null && failureDetector.silentMs(ownership.node) >= sessionEndedTimeoutMs
 }
 
+export const canSucceed = ({ name, draining, about }: NodeRow, failureDetector: FailureDetector): boolean =>
+  !draining && about.fit && failureDetector.silentMs(name) < successorSilentMsMax
+
 /**
  * Returns the node to which the owner should hand over, or null if no node qualifies. The eligible node that joined
  * last is chosen, because it may run the newest version of the app.
@@ -72,9 +75,7 @@ export function successorOf({
   clusterState,
   failureDetector,
 }: Pick<ElectionState, 'self' | 'clusterState' | 'failureDetector'>): string | null {
-  const candidates = clusterState.nodes.filter(
-    ({ name, draining, about }) => name !== self && !draining && about.fit && failureDetector.silentMs(name) < successorSilentMsMax,
-  )
+  const candidates = clusterState.nodes.filter((node) => node.name !== self && canSucceed(node, failureDetector))
   return candidates.sort((a, b) => b.joined - a.joined)[0]?.name ?? null
 }
 

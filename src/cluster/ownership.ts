@@ -40,7 +40,7 @@ import type { NodeUrls } from './node-status.ts'
 import { PeerChallenge } from './peer-challenge.ts'
 import { NodeReadiness } from './readiness.ts'
 import { type PendingQueue, StandbyLink } from './standby-link.ts'
-import { hasNewerCommands, isOwnerLate, shouldTakeOver, successorOf } from './election.ts'
+import { canSucceed, hasNewerCommands, isOwnerLate, shouldTakeOver, successorOf } from './election.ts'
 
 /** A node that has sent no heartbeat for this long is removed from home's list of nodes, in milliseconds. */
 const nodeExpiryMs = 60_000
@@ -250,7 +250,11 @@ export class OwnershipController {
     // Home can name this node as its own successor. That happens if the node's request for ownership reached home after the node
     // had already become the owner.
     const namedSuccessor = ownership.successor === name ? null : ownership.successor
-    const next = namedSuccessor ?? (isDraining ? this.successor : null)
+    // No call of `perform` is held back or cut for a successor that has left. Without calls, the handover clears its name.
+    const isInVain =
+      this.owner?.performs.isRunning &&
+      !nodes.some((node) => node.name === namedSuccessor && canSucceed(node, this.heartbeats.failureDetector))
+    const next = (isInVain ? null : namedSuccessor) ?? (isDraining ? this.successor : null)
     if (next === null && !this.#isLeaving) return this.owner?.performs.resume()
     // The next owner would repeat the running calls of `perform`. Until they have ended, this node goes on applying commands.
     if (this.owner?.performs.windDown() !== false && next !== null) this.#startTransition(() => this.#handOver(next))

@@ -56,6 +56,8 @@ export interface Entry {
   readonly traceparent?: string | undefined
   /** Present if the app itself sent the command, as a follow-up or by a schedule. */
   readonly followUp?: FollowUpOrigin | undefined
+  /** Present instead of `followUp` if the command only holds the place of a follow-up (`owner/follow-ups/placeholders.ts`). */
+  readonly placeholderOf?: FollowUpOrigin | undefined
 }
 
 /** Describes a command that home already has under a given id. */

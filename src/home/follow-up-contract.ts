@@ -42,9 +42,12 @@ export interface FollowUpOrigin {
   readonly failure?: FollowUpFailure | undefined
   /** The last error of a `perform` that has used its attempts. `onPerformFailed` receives it. */
   readonly performError?: (FollowUpFailure & { readonly attempts: number }) | undefined
-  /** True if the follow-up's dead letter has blocked its key (see `owner/follow-ups/placeholders.ts`). */
+  /** True if a redrive must park a placeholder, because the dead letter blocks its key (`owner/follow-ups/placeholders.ts`). */
   readonly keepsPlace?: boolean | undefined
 }
+
+/** Returns the key of a follow-up that has never passed validation, and so has no key of its own. */
+export const substituteKeyOf = ({ number }: Pick<FollowUpOrigin, 'number'>): string => `follow-up ${number}`
 
 /** The calls of `perform` that have not succeeded. */
 export interface PerformProgress {

@@ -44,7 +44,7 @@ function newerCommandState(
 
 /** Converts a dead letter back to a waiting command, and resets its failure counters. */
 function redrivenEntry(deadLetter: DeadLetter): Entry {
-  const { code: _code, message: _message, stack: _stack, diedAt: _diedAt, blocks: _blocks, ...entry } = deadLetter
+  const { code: _code, message: _message, stack: _stack, diedAt: _diedAt, blocks: _blocks, placeholderOf: _, ...entry } = deadLetter
   return { ...entry, attempts: 0, kills: 0, suspect: false }
 }
 
@@ -82,16 +82,12 @@ export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, wait
     const known = newerCommandState(deadLetter, outcomes.get(id), parked.has(id) || rescheduled.has(id) || waits(id))
     if (known === undefined && followUp?.failure !== undefined) {
       rescheduled.set(id, followUp.number)
-      // The later commands of a blocked key must wait for the follow-up, so a placeholder is parked ahead of them.
-      if (blocks) parked.set(id, redrivenEntry({ ...deadLetter, followUp: { ...followUp, failure: undefined } }))
-      return {
-        position,
-        key,
-        known,
-        blocked: blocks && !stillBlocked.has(key),
-        rescheduled: followUp.number,
-        ...(blocks && { isParked: true }),
-      }
+      return { position, key, known, blocked: false, rescheduled: followUp.number }
+    }
+    if (known === undefined && followUp?.keepsPlace === true) {
+      rescheduled.set(id, followUp.number)
+      parked.set(id, { ...redrivenEntry(deadLetter), followUp: undefined, placeholderOf: followUp })
+      return { position, key, known, blocked: !stillBlocked.has(key), rescheduled: followUp.number, isParked: true }
     }
     if (known === undefined) parked.set(id, redrivenEntry(deadLetter))
     return { position, key, known, blocked: !stillBlocked.has(key) && (known === undefined || blocks) }

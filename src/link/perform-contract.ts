@@ -33,6 +33,8 @@ export interface PerformHost {
   /** Aborts when the owner gives up all of its calls. It then ignores how they end. */
   readonly signal: AbortSignal
   ask(message: QueryMessage): Promise<string>
+  /** Called when the call is passed to a process that has loaded the app. */
+  readonly onReached?: () => void
 }
 
 /** Runs one call of `perform`, in this process or in another. Never rejects. */

@@ -465,7 +465,8 @@ export class Owner implements Link {
     followUps.stop()
     if (!performs.windDown()) await performs.finish()
     const aborted = performs.abort()
-    await this.#loop.stop(startedAt + stopTimeoutMs - performance.now())
+    // An outage of home can prolong the wind-down, and the results of the calls must still be stored.
+    await this.#loop.stop(Math.max(stopTimeoutMs / 10, startedAt + stopTimeoutMs - performance.now()))
     this.#close(stoppingError())
     await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
     await aborted
@@ -531,7 +532,7 @@ export class Owner implements Link {
   }
 
   /** Lets a node wait for the running calls of `perform` before it hands over. Commands are applied meanwhile. */
-  get performs(): Pick<Performs, 'windDown' | 'finish' | 'resume'> {
+  get performs(): Pick<Performs, 'isRunning' | 'windDown' | 'finish' | 'resume'> {
     return this.#dependencies.followUps.performs
   }
 

@@ -87,6 +87,11 @@ describe('placement', () => {
     expect(place(1, [node(1, {}, { mode: 'leaving' })]).chosen).toEqual([null])
   })
 
+  it('moves all partitions of a leaving node at once, although one handover is waiting', () => {
+    const nodes = [node(1, { 0: 'owner', 1: 'owner', 2: 'owner', 3: 'owner' }, { mode: 'leaving' }), node(2, { 3: 'standby' }), node(3)]
+    expect(place(4, nodes)).toEqual({ chosen: ['n3', 'n2', 'n3', 'n2'], isMoving: true })
+  })
+
   it('believes the later epoch if a replaced owner still claims its partition', () => {
     const replaced = node(1, { 0: 'owner' })
     const current = node(2, {}, { processes: [{ partition: 0, state: 'owner', epoch: 2 }] })

@@ -67,9 +67,16 @@ export function place(count: number, nodes: readonly PlacedNode[]): Placement {
   for (const { index, active } of partitions) if (active.length > 1) choose(index, bestOf(active))
   for (const { index, active, free } of partitions) if (active.length === 0) choose(index, bestOf(free))
 
+  // A leaving node has little time, and one of its handovers may wait for a call of `perform`. So all of its partitions move at once.
+  for (const { index, active, free } of partitions) {
+    const to = active.length === 1 && active[0]?.node.mode === 'leaving' ? bestOf(free) : undefined
+    if (to?.mode === 'ready') choose(index, to)
+  }
+
   const isMoving = partitions.some(
     ({ index, active, isStopping }) =>
-      isStopping || (chosen[index] !== undefined && (active.length !== 1 || active[0]?.process?.state !== 'owner')),
+      isStopping ||
+      (chosen[index] !== undefined && (active.length !== 1 || active[0]?.process?.state !== 'owner' || active[0].node !== chosen[index])),
   )
   const result = (): Placement['chosen'] => chosen.map((node) => node?.name ?? null)
   if (isMoving) return { chosen: result(), isMoving }

@@ -62,6 +62,18 @@ describe.skipIf(missing !== null)(`commands go on, and a running call is not rep
     expect(world.callsOf('call')).toHaveLength(1)
   })
 
+  test('when a newer node asks to take over and then leaves, calls start again', async () => {
+    const world = await World.create('jobs', 'PostgreSQL', patient)
+    const a = await world.startNode('a', { VERSION: 'old' })
+    await startCall(world, a)
+    const b = await world.startNode('b')
+    await pause(callMs)
+    await b.stop('SIGTERM')
+    await sendJobs(a, { command: 'job.call', name: 'later' })
+    await poll(() => appliedJobs(world)).toEqual(['later'])
+    expect(world.callsOf('call')).toHaveLength(1)
+  })
+
   test('when a drain is called off, calls start again', async () => {
     const world = await World.create('jobs', 'PostgreSQL', patient)
     const a = await world.startNode('a')

@@ -11,7 +11,6 @@ import type { Tally } from './tally.ts'
 // Headrace imports these modules lazily. They must be loaded before time is simulated.
 for (const module of [
   'pg',
-  'croner',
   '../../dist/home/postgres/cluster.js',
   '../../dist/home/postgres/start.js',
   '../../dist/home/postgres/find-home.js',

@@ -18,6 +18,7 @@ import {
 } from '../../link/dead-letters/inspect.ts'
 import { localDeadLetters } from '../shell/home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { substituteKeyOf } from '../../home/follow-up-contract.ts'
 import { causeFields, printFields, printLines, printValue } from '../shell/details.ts'
 import { integerParser } from '../shell/flags.ts'
 import { addNodeOptions } from '../shell/node-flags.ts'
@@ -245,13 +246,15 @@ async function show(terminal: Terminal, options: Options, position: number): Pro
   return exitCodes.ok
 }
 
-/** Returns undefined for a follow-up that failed before its command could run, because its stored key is only a placeholder. */
-const keyOf = ({ key, followUp }: DeadLetterDocument): string | undefined => (followUp?.failure === undefined ? key : undefined)
+const keyOf = ({ key, followUp }: DeadLetterDocument): string | undefined =>
+  followUp && key === substituteKeyOf(followUp) ? undefined : key
 
 /** Says whether the redrive of a follow-up calls an outside service. */
 function redriveEffect({ followUp }: DeadLetterDocument): string | undefined {
   if (followUp?.performed !== undefined) return 'uses the stored result, and does not call perform again'
-  return followUp?.failure === undefined ? undefined : 'starts the follow-up again, including any perform, with the same id'
+  return (followUp?.failure ?? followUp?.keepsPlace) === undefined
+    ? undefined
+    : 'starts the follow-up again, including any perform, with the same id'
 }
 
 async function redrive(terminal: Terminal, options: Options, positions: readonly number[]): Promise<number> {

@@ -8,7 +8,7 @@ import { groupBy } from '../../std/collections/group-by.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Entry } from '../contract.ts'
-import { isOutgoingLane, outgoingLane, type StoredFollowUp } from '../follow-up-contract.ts'
+import { isOutgoingLane, outgoingLane, type StoredFollowUp, substituteKeyOf } from '../follow-up-contract.ts'
 import type { Layout } from '../partition-contract.ts'
 import { followUpsIn, insertFollowUps } from '../postgres/follow-up-statements.ts'
 import { outcomesOf, type PostgresOutcomes, type RunQuery } from '../postgres/outcomes.ts'
@@ -116,8 +116,8 @@ export class RowCopier {
 
   #homeOf(kind: keyof typeof kinds, number: number, row: Routable & Pick<Entry, 'followUp'>): NewHome {
     const { homes, target, rules } = this.#dependencies
-    // The key of a failed follow-up is Headrace's own, and does not begin with the routing value.
-    const key = row.followUp?.failure === undefined ? row.key : undefined
+    // A substitute key does not begin with the routing value.
+    const key = row.followUp && row.key === substituteKeyOf(row.followUp) ? undefined : row.key
     const index = target.partitionOf({ ...row, key }, Object.hasOwn(rules, row.command) ? rules[row.command] : undefined)
     return typeof index === 'string' ? refuseRow(kind, number, index) : (homes[index] as NewHome)
   }

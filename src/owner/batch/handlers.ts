@@ -125,8 +125,10 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
   if ('run' in handlers) return runInSavepoints(attempt, segment, handlers)
   // What `load` writes is committed even if all commands are rejected.
   attempt.liveWrites?.recordCommand(first.definition)
+  // A rejection may depend on earlier commands, so it may become a dead letter only after their changes have been saved.
+  const mayFailByRejection = first.definition.options.onRejected === 'dead-letter' && segment.commands.some(({ entry }) => entry.followUp)
   try {
-    if (violations.hasFailed(first)) await decideInParts(attempt, segment.commands, handlers, null)
+    if (violations.hasFailed(first) || mayFailByRejection) await decideInParts(attempt, segment.commands, handlers, null)
     else await decideSegment(attempt, segment, handlers)
   } catch (error) {
     // This attempt to apply the batch has failed. Make the next attempt use savepoints, so that it finds all failing commands

@@ -12,7 +12,7 @@ function startTimes(calls: number, gaps: readonly number[], partitions = 1): num
   for (const gap of gaps) {
     now += gap
     for (let free = limiter.free(now); free > 0; free--) {
-      limiter.take('a', now)
+      limiter.take('a')(now)
       limiter.release('a')
       times.push(now)
     }
@@ -35,6 +35,18 @@ test('a backlog gets 95% of the rate, which partitions share', () => {
   const gaps = new Array<number>(500).fill(20)
   expect(startTimes(1_000, gaps).length).toBeGreaterThan(9_500)
   expect(startTimes(1_000, gaps, 4).length).toSatisfy((count: number) => count > 2_375 && count <= 2_500)
+})
+
+test('the shares of the partitions add up to no more than the rate', () => {
+  expect(startTimes(10, new Array<number>(1_000).fill(1), 4)).toHaveLength(2)
+})
+
+test('no further call starts while a call waits for its process', () => {
+  const limiter = new CallLimiter(performLimitsOf('mail', { rate: { calls: 5, seconds: 1 } }), 1)
+  const reached = limiter.take('a')
+  expect(limiter.free(4_000)).toBe(0)
+  reached(4_000)
+  expect([limiter.free(4_000), limiter.free(4_200)]).toEqual([0, 1])
 })
 
 test('a clock that is set back does not stop the calls', () => {

@@ -3,7 +3,8 @@
  * returned, which may be long after its timeout.
  *
  * The rate limit spaces the calls evenly (the generic cell rate algorithm, ITU-T I.371). So it has no burst to remember,
- * and a new owner exceeds the rate by at most one call, or by the calls of `toleranceMs`.
+ * and a new owner keeps the rate by waiting for one interval. A call counts toward the rate when it *reaches* the code
+ * of `perform`, because calls that wait for a process would otherwise reach it together.
  */
 import type { PerformLimits } from '../../app/perform.ts'
 
@@ -16,14 +17,17 @@ export class CallLimiter {
   readonly #slotsByTenant = new Map<string, number>()
   /** Zero without a rate limit. */
   readonly #intervalMs: number
-  #nextStartAt = Number.NEGATIVE_INFINITY
+  #nextStartAt: number
+  /** The number of calls that have a slot, and have not reached the code yet. */
+  #onTheirWay = 0
 
-  /** Each partition gets an equal share of the rate. */
-  constructor(limits: PerformLimits, partitionCount: number) {
-    const { rate } = limits
+  /** Each partition gets an equal share of the rate. `lastStartAt` is the latest time at which an earlier owner may have started a call. */
+  constructor(limits: PerformLimits, partitionCount: number, lastStartAt = Number.NEGATIVE_INFINITY) {
+    const { calls = Number.POSITIVE_INFINITY, seconds = 1 } = limits.rate ?? {}
     this.limits = limits
     // The interval includes the tolerance, so that no period has more calls than the limit.
-    this.#intervalMs = rate === undefined ? 0 : (partitionCount * (rate.seconds * 1_000 + toleranceMs)) / rate.calls
+    this.#intervalMs = (seconds * 1_000 + toleranceMs) / (Math.floor(calls / partitionCount) || calls / partitionCount)
+    this.#nextStartAt = lastStartAt + this.#intervalMs
   }
 
   /** The time from which the rate allows the next call. */
@@ -37,16 +41,24 @@ export class CallLimiter {
     if (this.#intervalMs === 0) return slots
     // The clock may have been set back.
     this.#nextStartAt = Math.min(this.#nextStartAt, now + this.#intervalMs)
-    return Math.min(slots, Math.floor(Math.min(now - this.#nextStartAt, toleranceMs) / this.#intervalMs) + 1)
+    return Math.min(slots, Math.floor(Math.min(now - this.#nextStartAt, toleranceMs) / this.#intervalMs) + 1 - this.#onTheirWay)
   }
 
   freeFor(tenant: string): number {
     return this.limits.tenantConcurrency - (this.#slotsByTenant.get(tenant) ?? 0)
   }
 
-  take(tenant: string, now: number): void {
+  /** Takes a slot. Returns the function to call when the call reaches the code, or has ended before that. */
+  take(tenant: string): (now: number) => void {
+    let isOnItsWay = this.#intervalMs > 0
     this.#count(tenant, 1)
-    if (this.#intervalMs > 0) this.#nextStartAt = Math.max(this.#nextStartAt, now - toleranceMs) + this.#intervalMs
+    if (isOnItsWay) this.#onTheirWay += 1
+    return (now) => {
+      if (!isOnItsWay) return
+      isOnItsWay = false
+      this.#onTheirWay -= 1
+      this.#nextStartAt = Math.max(this.#nextStartAt, now - toleranceMs) + this.#intervalMs
+    }
   }
 
   release(tenant: string): void {

@@ -3,9 +3,9 @@
  * `committed` is called.
  */
 import type { Entry } from '../../home/contract.ts'
-import { applyLane, type FollowUpChanges, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { applyLane, type FollowUpChanges, type StoredFollowUp, substituteKeyOf } from '../../home/follow-up-contract.ts'
 import { callerId } from '../outcome.ts'
-import { type DueFollowUp, substituteKeyOf } from './due-queue.ts'
+import type { DueFollowUp } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { isForPlaceholder } from './placeholders.ts'
 import type { NewFollowUp, Sends } from './send.ts'

@@ -4,7 +4,7 @@
  * A queue remembers the place up to which it has read. Rows stay in home until they are applied, and that place keeps
  * the queue from reading them again, or from scanning the index entries of deleted rows.
  */
-import type { DuePage, FollowUpStore, LanePlace, StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { type DuePage, type FollowUpStore, type LanePlace, type StoredFollowUp, substituteKeyOf } from '../../home/follow-up-contract.ts'
 import type { ValidatedCommand } from '../admission/validate.ts'
 
 /** The limits of one read. A queue reads again when less than half a page is left, so it holds at most 1.5 pages. */
@@ -20,10 +20,7 @@ export interface DueFollowUp {
   readonly checked: ValidatedCommand | null
 }
 
-/** A follow-up that has never passed validation has no key, so it gets a key of its own. */
 export const keyOfFollowUp = ({ row, checked }: DueFollowUp): string => checked?.key ?? row.key ?? substituteKeyOf(row)
-
-export const substituteKeyOf = ({ number }: Pick<StoredFollowUp, 'number'>): string => `follow-up ${number}`
 
 /** Returns the size that a follow-up counts toward limits in bytes. */
 export const sizeOf = ({ input, caller, performed = '' }: StoredFollowUp): number => input.length + caller.length + performed.length

@@ -1,7 +1,7 @@
 /** Converts a due follow-up to a command, and finds the commands that must fail because of how they were sent. */
 import { type AnyCommand, isInternal } from '../../app/command.ts'
-import type { Entry } from '../../home/contract.ts'
-import type { FollowUpFailure, FollowUpOrigin, StoredFollowUp } from '../../home/follow-up-contract.ts'
+import type { DeadLetter, Entry } from '../../home/contract.ts'
+import { type FollowUpFailure, type FollowUpOrigin, type StoredFollowUp, substituteKeyOf } from '../../home/follow-up-contract.ts'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
@@ -10,15 +10,18 @@ import { type RetryDecision, toDeadLetter } from '../failures/retry-policy.ts'
 import { scopedId } from '../outcome.ts'
 import { type DueFollowUp, keyOfFollowUp } from './due-queue.ts'
 
+/** The row ensures that a follow-up is applied once. Its id gets a scope of its own, so that no earlier command can have used it. */
+export const scopedIdOf = ({ command, tenant, number, id }: Pick<StoredFollowUp, 'command' | 'tenant' | 'number' | 'id'>): string =>
+  scopedId(command, `${tenant} ${number}`, id)
+
 export function entryOfFollowUp(item: DueFollowUp, definition: AnyCommand | undefined, position: number, acceptedAt: number): Entry {
   const { row, checked } = item
-  const { number, command, tenant, caller, input, traceparent } = row
+  const { command, tenant, caller, input, traceparent } = row
   const { attempts, followUp } = stateOf(row, definition)
   return {
     position,
     key: keyOfFollowUp(item),
-    // The row ensures that a follow-up is applied once. Its id gets a scope of its own, so that no earlier command can have used it.
-    id: scopedId(command, `${tenant} ${number}`, row.id),
+    id: scopedIdOf(row),
     command,
     tenant,
     caller,
@@ -36,7 +39,7 @@ export function entryOfFollowUp(item: DueFollowUp, definition: AnyCommand | unde
 /** Returns what a row passes on to its command. If `onPerformFailed` can take the row's failure, the command has not failed. */
 export function stateOf(row: StoredFollowUp, definition: AnyCommand | undefined): Pick<Entry, 'attempts' | 'followUp'> {
   const { number, name, cause, dueAt, links, performed, failure, performError, progress } = row
-  if (performError !== undefined && definition?.handlesPerformFailure === true)
+  if (failure !== undefined && performError !== undefined && definition?.handlesPerformFailure === true)
     return { attempts: 0, followUp: { number, name, cause, dueAt, links, performError } }
   return {
     attempts: failure === undefined ? 0 : (progress?.attempts ?? 0),
@@ -56,9 +59,14 @@ export function decideUnapplicable(command: Command): RetryDecision | null {
   const failure = followUp.failure ?? (definition === null ? null : missingResultFailure(entry, followUp, definition))
   if (failure === null) return null
   const error = new HeadraceError((failure.code in errorTable ? failure.code : 'perform-failed') as ErrorCode, failure.message)
-  const keepsPlace = definition?.options.onDeadLetter === 'block' || undefined
+  const blocks = definition?.options.onDeadLetter === 'block' && entry.key !== substituteKeyOf(followUp)
+  const keepsPlace = (blocks && definition.perform !== undefined && followUp.performed === undefined) || undefined
+  const origin = { ...followUp, performError: undefined, keepsPlace }
   const attempts = followUp.performError?.attempts ?? entry.attempts
-  return toDeadLetter(command, { ...entry, attempts, followUp: { ...followUp, failure, performError: undefined, keepsPlace } }, error)
+  const decision = toDeadLetter(command, { ...entry, attempts, followUp: { ...origin, failure } }, error, blocks)
+  if (!blocks) return decision
+  // Without `failure`, the redrive of any release parks the command at its old position, and unblocks the key.
+  return { ...decision, deadLetter: { ...(decision.deadLetter as DeadLetter), followUp: { ...origin, links: 0, failure: undefined } } }
 }
 
 /** Another version of the app may have accepted the command, with other handlers. */

@@ -104,7 +104,7 @@ export class FollowUps implements BatchFollowUps {
     const common = { commands, loaded, lifetime: this.#lifetime, wake: () => backlog.wake() }
     this.crossPartition = partition && deliver ? new CrossPartition({ ...common, partition, deliver }, positions, this.#startedAt) : null
     this.#loader = new FollowUpLoader({ definition, home, backlog, loaded, now: this.now, watch: dependencies.watch?.queue })
-    this.placeholders = new Placeholders(commands, home.followUps, backlog)
+    this.placeholders = new Placeholders({ definition, home, backlog, loaded })
     this.performs = new Performs({
       definition,
       loaded,
@@ -112,6 +112,7 @@ export class FollowUps implements BatchFollowUps {
       ask,
       now: this.now,
       admission: backlog.admission,
+      hadOwner: home.firstPosition > 1,
       wake: () => backlog.wake(),
     })
     this.performs.isPaused = location === 'copy' && this.performs.isUsed

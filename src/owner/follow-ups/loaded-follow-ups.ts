@@ -57,14 +57,14 @@ export class LoadedFollowUps {
   }
 
   /** Has the next commit store the failure, with which the follow-up then becomes a dead letter. */
-  fail(row: StoredFollowUp, failure: FollowUpFailure): void {
+  fail(row: StoredFollowUp, failure: FollowUpFailure, performError?: StoredFollowUp['performError']): void {
     this.failingPerforms.recordDeadLetter(row)
-    this.replace({ row: { ...row, lane: applyLane, due: 0, failure }, checked: null, isRenumbered: true })
+    this.replace({ row: { ...row, lane: applyLane, due: 0, failure, performError }, checked: null, isRenumbered: true })
   }
 
   /** Like `fail`, but the command's `onPerformFailed` runs in place of the dead letter, if the app defines it. */
   endAttempts(row: StoredFollowUp, failure: FollowUpFailure): void {
-    this.fail({ ...row, performError: { ...failure, attempts: row.progress?.attempts ?? 0 } }, failure)
+    this.fail(row, failure, { ...failure, attempts: row.progress?.attempts ?? 0 })
   }
 
   replace(replacement: Replacement): void {

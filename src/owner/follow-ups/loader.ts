@@ -20,7 +20,7 @@ import { messageHashOf, type QueueWatch } from '../command-queue/poison-messages
 import { failureOf, unknownMsMax } from '../failures/retry-policy.ts'
 import { type DueFollowUp, keyOfFollowUp, pageRowsMax } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
-import { isForPlaceholder } from './placeholders.ts'
+import { isForPlaceholder, withKnownPlaceholders } from './placeholders.ts'
 import { isRefusal, laneOf } from './send.ts'
 
 /** The bounds of the delay after which postponed follow-ups are read again, in milliseconds. The delay doubles each time. */
@@ -80,7 +80,13 @@ export class FollowUpLoader {
     for (const read of await Promise.allSettled(reads)) if (read.status === 'rejected') throw read.reason
   }
 
-  async #load(rows: readonly StoredFollowUp[]): Promise<void> {
+  async #load(page: readonly StoredFollowUp[]): Promise<void> {
+    const { home, loaded } = this.#dependencies
+    const readAgain = (error: unknown): never => {
+      loaded.rewind()
+      throw error
+    }
+    const rows = page.some(({ keepsPlace }) => keepsPlace) ? await withKnownPlaceholders(home, page).catch(readAgain) : page
     const validations = rows.map((row) => this.#validate(row))
     for (const [index, row] of rows.entries()) {
       const validation = validations[index] as Validation | Promise<Validation>

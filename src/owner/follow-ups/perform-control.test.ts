@@ -1,6 +1,10 @@
 /** Tests what an app can decide about its calls: the next attempt, the end of the attempts, and the limits. */
 import { describe, expect, test } from 'vitest'
-import { giveUp, retryLater } from '../../index.ts'
+import { z } from 'zod'
+import { afterTest } from '../../../test/support/apps.ts'
+import { sqlite } from '../../entries/sqlite.ts'
+import { accept, command, defineApp, followUp, giveUp, reject, retryLater } from '../../index.ts'
+import { createTestApp } from '../../testing/test-app.ts'
 import { day, minute, ScriptApp, startTime } from './test-support/script-app.ts'
 
 const call = (tag: string) => ({ to: 'performing', tag, key: tag })
@@ -124,6 +128,18 @@ describe('the limits of perform', () => {
     await expect.poll(() => tenants.slice(3)).toEqual(['large', 'large', 'small'])
   })
 
+  test('a restart does not exceed the rate', async () => {
+    const version = { performOptions: { rate: { calls: 1, seconds: 60 } } }
+    const script = await ScriptApp.start('sqlite', version)
+    await script.submit({ tag: 'pay', send: [call('a'), call('b')] })
+    await script.clock.advance(0)
+    await script.restart(version)
+    expect([await script.tagsAfter(59_000), await script.tagsAfter(2_000)]).toEqual([
+      ['pay', 'a'],
+      ['pay', 'a', 'b'],
+    ])
+  })
+
   test('the rate spaces calls and retries, and tenants take turns', async () => {
     const script = await ScriptApp.start('sqlite', { performOptions: { rate: { calls: 1, seconds: 10 } } })
     const calls: string[] = []
@@ -158,3 +174,29 @@ test.each(['tables', 'databases', 'decide'])(
     ])
   },
 )
+
+test('a rejection by decide makes no dead letter if the command that caused it is rolled back', async () => {
+  const take = command('take', {
+    input: z.string(),
+    key: (who) => who,
+    databases: { shop: sqlite('shop') },
+    retries: 0,
+    onRejected: 'dead-letter',
+    load: () => ({ seats: 1 }),
+    decide(state) {
+      if (state.seats === 0) return reject('sold-out')
+      state.seats -= 1
+      return accept()
+    },
+    save(_state, accepted) {
+      if (accepted.some(({ input }) => input === 'bad')) throw new Error('bad')
+    },
+  })
+  const send = ['bad', 'good'].map((who) => followUp(take, who))
+  const open = command('open', { input: z.null(), key: () => 'open', tables: {}, run: () => accept(null, { send }) })
+  const app = await createTestApp(defineApp({ name: 'seats', commands: [take, open] }))
+  afterTest(() => app.stop())
+  await app.submit(open, null)
+  await app.advance(0)
+  expect(await app.deadLetters.list()).toMatchObject([{ key: 'bad' }])
+})

@@ -255,6 +255,7 @@ test('a mistake in the definition is refused with its remedy', () => {
     [{ onPerformFailed: perform }, 'has onPerformFailed, but no perform'],
     [{ perform, performOptions: { rate: 10 } }, '{ calls: 10, seconds: 1 }'],
     [{ perform, performOptions: { rate: { calls: 10 } } }, 'seconds in performOptions.rate'],
+    [{ perform, performOptions: { rate: { calls: 10, seconds: 3_600 } } }, 'one call per minute'],
     [{ onRejected: 'deadLetter' }, "'skip' or 'dead-letter'"],
     [{ internal: 'yes' }, 'true or false'],
   ]

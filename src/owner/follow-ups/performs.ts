@@ -51,6 +51,8 @@ export interface PerformsDependencies {
   readonly ask: PerformHost['ask']
   readonly now: () => number
   readonly admission: Pick<AdmissionControl, 'refusalOf'>
+  /** True if an earlier owner may have made calls. */
+  readonly hadOwner: boolean
   /** Called when there may be something to commit, such as the end of a call. */
   readonly wake: () => void
 }
@@ -83,10 +85,11 @@ export class Performs {
 
   constructor(dependencies: PerformsDependencies) {
     const { commands, partition } = dependencies.definition
+    const lastStartAt = dependencies.hadOwner ? dependencies.now() : undefined
     this.#dependencies = dependencies
     for (const { name, perform, options } of commands.values())
       if (perform !== undefined)
-        this.#limiters.set(name, new CallLimiter(performLimitsOf(name, options.performOptions), partition?.count ?? 1))
+        this.#limiters.set(name, new CallLimiter(performLimitsOf(name, options.performOptions), partition?.count ?? 1, lastStartAt))
   }
 
   get isUsed(): boolean {
@@ -183,9 +186,14 @@ export class Performs {
       limiter.release(tenant)
       wake()
     }
-    limiter.take(tenant, now())
+    const reached = limiter.take(tenant)
+    const onReached = (): void => {
+      reached(now())
+      if (limiter.limits.rate !== undefined) wake()
+    }
     this.#awaited += 1
-    const overrun = (await this.#call(item, limiter.limits))?.overrun
+    const overrun = (await this.#call(item, limiter.limits, onReached))?.overrun
+    reached(now())
     this.#awaited -= 1
     if (overrun === undefined) return release()
     if (this.#lifetime.isClosed) return overrun
@@ -199,7 +207,7 @@ export class Performs {
     )
   }
 
-  async #call(item: DueFollowUp, limits: PerformLimits): Promise<PerformEnd | undefined> {
+  async #call(item: DueFollowUp, limits: PerformLimits, onReached: () => void): Promise<PerformEnd | undefined> {
     const { definition, loaded, runner, ask } = this.#dependencies
     const { signal } = this.#lifetime
     const { command, id, tenant, caller, input, cause, dueAt, traceparent } = item.row
@@ -213,7 +221,8 @@ export class Performs {
     const attempt = progress.attempts + 1
     const isSuspect = progress.isSuspect === true
     const call = { command, id, tenant, caller, input, attempt, dueAt, traceparent, isSuspect }
-    const end = await (runner?.(call, { signal, ask }) ?? callPerform(definition, call, { signal, ask }))
+    const host = { signal, ask, onReached }
+    const end = await (runner?.(call, host) ?? callPerform(definition, call, host))
     crashPoint('perform.after-call')
     if (signal.aborted) return end
     const { failure = null } = end

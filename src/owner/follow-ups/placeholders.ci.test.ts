@@ -1,5 +1,8 @@
 /** Tests the order of a key whose follow-up fails before its `run`. The command 'performing' has `onDeadLetter: 'block'`. */
+import { join } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { expect, test } from 'vitest'
+import { planRedrive } from '../../home/stored-commands.ts'
 import type { AnyCommand } from '../../index.ts'
 import { forHomes, type HomeKind, hour, ScriptApp, type Version } from './test-support/script-app.ts'
 
@@ -74,5 +77,31 @@ test('a version that has gained onPerformFailed runs it at the old place', async
   await script.restart({ ...version, handlesFailure: true })
   await script.redriveAll()
   expect(await script.tagsAfter(hour)).toEqual(['pay', 'charge', 'ship'])
+  await expectNothingLeft(script)
+})
+
+test('an owner of 0.4.0 finds no failure in a blocking dead letter, and no follow-up in a placeholder', async () => {
+  const letters = await (await blockedByCharge()).app.deadLetters.list()
+  const { parked } = planRedrive(letters, { outcomes: new Map(), waits: () => false, blocking: [] })
+  expect([letters[0]?.followUp?.failure, parked.map(({ followUp }) => followUp)]).toEqual([undefined, [undefined]])
+})
+
+test.each([
+  {
+    lost: 'placeholder',
+    sql: 'delete from headrace_command where position = (select min(position) from headrace_command)',
+    tags: ['pay', 'ship', 'charge'],
+  },
+  { lost: 'row', sql: 'delete from headrace_follow_up', tags: ['pay', 'ship'] },
+])('nothing is stuck after an owner of 0.4.0 has used up the $lost', async ({ sql, tags }) => {
+  const script = await blockedByCharge()
+  await script.redriveAll()
+  await script.app.stop()
+  const file = new DatabaseSync(join(script.dataDir, 'shop.sqlite'))
+  file.exec(sql)
+  file.close()
+  script.perform = () => 'paid'
+  await script.restart(version)
+  expect(await script.tagsAfter(hour)).toEqual(tags)
   await expectNothingLeft(script)
 })

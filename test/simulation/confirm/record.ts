@@ -8,7 +8,6 @@ import type { SessionEvent } from '../postgres/session-event.ts'
 
 for (const module of [
   'pg',
-  'croner',
   '../../../dist/home/postgres/cluster.js',
   '../../../dist/home/postgres/start.js',
   '../../../dist/home/postgres/find-home.js',
