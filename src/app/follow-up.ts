@@ -35,8 +35,8 @@ export interface FollowUp extends FollowUpOptions {
 }
 
 /**
- * Cancels a follow-up that may wait in another partition, as in `accept(null, { cancel: [{ name, routingValue }] })`. In
- * another partition, the cancel takes effect shortly after the commit, so the follow-up may still be applied first.
+ * Cancels a follow-up that may wait in another partition, as in `accept(null, { cancel: [{ name, routingValue }] })`. For
+ * another routing value, the cancel takes effect shortly after the commit, so the follow-up may still be applied first.
  */
 export interface RoutedCancel {
   readonly name: string

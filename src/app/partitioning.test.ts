@@ -38,6 +38,14 @@ describe('an app with partitions', () => {
 
   const file = sqlite('shop')
   const other = command('other', { input: z.object({}), key: () => 'k', run: () => accept() })
+  const rare = command('rare', {
+    input: z.object({}),
+    key: () => 'k',
+    partitionBy: 'tenant',
+    performOptions: { rate: { calls: 1, seconds: 1 } },
+    perform: () => null,
+    run: () => accept(),
+  })
   it.each<[string, () => unknown, RegExp]>([
     ['several databases', () => define({ file, wallet: postgres('wallet', { url: a }) }), /several databases \(shop, wallet\)/],
     ['MySQL', () => define({ shop: mysql('shop', { url: 'mysql://db/a' }) }), /need PostgreSQL or SQLite/],
@@ -46,6 +54,7 @@ describe('an app with partitions', () => {
     ['a command without a rule', () => define({}, { commands: [write({}, 'shop'), other] }), /command 'other' has no partitionBy/],
     ['a query that selects no file', () => define({ file }, { queries: [read({ file })] }), /query 'read' has no partitionBy/],
     ['a function as the rule', () => define({}, { partitionBy: (() => 'a') as never }), /must be 'tenant', or the name/],
+    ['a rate that cannot be shared', () => define({}, { commands: [rare] }), /each of the 2 partitions at least one call/],
     ['too many partitions', () => define({}, { partitions: 257 }), /partitions must be .* 1 to 256/],
     [
       'another count than the shards',

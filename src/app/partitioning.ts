@@ -59,11 +59,13 @@ export function checkPartitionable({ commands, queries, databases, queue, log = 
   const remedy = "Add partitionBy: 'tenant', or the name of a field of its input. partitionBy of the app sets the default."
   for (const { name, options } of commands.values())
     if (options.partitionBy === undefined) refuse(`The app has partitions, but command '${name}' has no partitionBy. ${remedy}`)
-  for (const { name, options } of commands.values())
-    if ((options.performOptions?.rate?.calls ?? partitions) < partitions)
+  for (const { name, options } of commands.values()) {
+    const rate = options.performOptions?.rate
+    if (rate !== undefined && Math.floor(rate.calls / partitions) * 60 < rate.seconds)
       refuse(
-        `The ${partitions} partitions cannot share performOptions.rate of command '${name}'. Allow at least ${partitions} calls, in a longer period.`,
+        `performOptions.rate of command '${name}' must give each of the ${partitions} partitions at least one call in its period, and one per minute.`,
       )
+  }
   if (sharesTables(databases)) return
   for (const { name, definition } of queries.values())
     if (definition.partitionBy === undefined)

@@ -56,6 +56,18 @@ export function outcomeOf(entry: Entry, decision: Decision, bytesMax: number): S
   return storedOutcome(entry, 'rejected', text)
 }
 
+const cancelledOutcomes = new WeakSet<StoredOutcome>()
+
+/** Builds the outcome of a follow-up that was cancelled after it had become a command. */
+export function cancelledOutcome(entry: Entry): StoredOutcome {
+  const outcome = storedOutcome(entry, 'rejected', '"code":"cancelled"')
+  cancelledOutcomes.add(outcome)
+  return outcome
+}
+
+/** A handler may reject with the same code, so an outcome that was read from home never counts as cancelled. */
+export const isCancelledOutcome = (outcome: StoredOutcome): boolean => cancelledOutcomes.has(outcome)
+
 /**
  * Builds the outcome of a failed command, using only the generic title from the error table. The original error of the
  * handler or database, which may contain statements and values, is in the dead letter at the command's position.

@@ -6,7 +6,7 @@
  * - `HandlerFailed` does not identify a command. The batch is split.
  * - A failed command that can be rolled back alone is recorded in `HandlerResults.failed`, and the batch continues.
  */
-import { type AnyCommand, type Decision, reject, type Submitted } from '../../app/command.ts'
+import type { AnyCommand, Decision, Submitted } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
 import type { Database, ReadDatabase } from '../../databases/contract.ts'
@@ -28,7 +28,7 @@ import { addInvalidatedKeys } from './invalidated-keys.ts'
 import { InputSnapshot } from './input-snapshots.ts'
 import { type RetryDecision, unwantedRejectionError } from '../failures/retry-policy.ts'
 import type { LockContention } from '../failures/lock-contention.ts'
-import { callerId, outcomeOf } from '../outcome.ts'
+import { callerId, cancelledOutcome, outcomeOf } from '../outcome.ts'
 import { Reruns } from '../tables/doubts.ts'
 import type { TableSchemas } from '../tables/schemas.ts'
 import type { ConstraintViolations } from '../failures/constraint-violations.ts'
@@ -194,10 +194,10 @@ export function skipIfHeldBack(attempt: AttemptState, command: Command): boolean
 }
 
 /** Rejects a follow-up that an earlier commit, or a command that ran before it in this batch, has cancelled or replaced. */
-export function rejectIfCancelled({ followUps, results, limits }: AttemptState, command: Command): boolean {
+export function rejectIfCancelled({ followUps, results }: AttemptState, command: Command): boolean {
   const name = command.entry.followUp?.name
   if (name === undefined || !(followUps.isCancelled(command) || results.sent.cancels(name))) return false
-  results.outcomes.set(command, outcomeOf(command.entry, reject('cancelled'), limits.resultBytesMax))
+  results.outcomes.set(command, cancelledOutcome(command.entry))
   return true
 }
 

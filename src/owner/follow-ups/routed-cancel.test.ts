@@ -30,7 +30,8 @@ describe('a cancel with a routing value', () => {
     expect(new Set(app.outcomes.map(({ command }) => command))).toEqual(new Set(['hold', 'pay']))
   })
 
-  it('keeps its order with the follow-ups that go to the same partition', async () => {
+  const neighbour = ['a', 'b', 'c', 'd'].find((each) => partitionOfValue(each, 2) === 0) as string
+  it.each([seat, neighbour])('keeps its order with the follow-ups for the same routing value, in any partition (%s)', async (seat) => {
     const { app, pay, isReleased } = await started()
     await app.submit(pay, { buyer, cancel: [cancelOf(seat)], holds: [seat] })
     await app.advance(0)
@@ -54,14 +55,20 @@ describe('a cancel with a routing value', () => {
     return sendsOf(commandFor(1, { command: 'pay', key: buyer }).entry, accept(null, { cancel: cancel as string[] }), context)
   }
 
-  it('is part of the commit if the value belongs to the partition of the sender', () => {
+  it('is part of the commit if the value is that of the sender', () => {
     expect(sendsWith(cancelOf(buyer))).toMatchObject({ cancel: [`hold:${buyer}`], followUps: [] })
+  })
+
+  it('has a key that no command of the app blocks, and an id among those of the other follow-ups', () => {
+    expect(sendsWith(cancelOf(seat)).followUps).toMatchObject([
+      { row: { id: expect.stringMatching(/(?<!cancel)\.0$/) }, checked: { key: `${seat}/headrace:cancel` } },
+    ])
   })
 
   it.each([
     [{ name: 'a' }, 'routingValue that is undefined'],
     [{ name: 'a', routingValue: '' }, 'a string of 0 bytes'],
-    [{ name: 'a', routingValue: 'x'.repeat(513) }, 'a string of 513 bytes'],
+    [{ name: 'a', routingValue: 'x'.repeat(497) }, 'a string of 497 bytes'],
     [{ name: 'a', routingValue: 'a\0' }, 'a string of 2 bytes'],
     [{ name: 'a', routingValue: Number.NaN }, 'is NaN'],
     [{ name: 'a', routingValue: { id: 1 } }, 'is an object'],

@@ -2,8 +2,7 @@
  * Validates what a command sends and cancels, and converts its follow-ups to their stored form. A follow-up is checked
  * as if it were due now, so that a mistake fails the sending command instead of a command that runs days later.
  */
-import { cancelCommand } from '../../app/cancel-command.ts'
-import { keyBytesMax } from '../../app/command-key.ts'
+import { cancelCommand, routingValueBytesMax } from '../../app/cancel-command.ts'
 import type { Accepted, AnyCommand } from '../../app/command.ts'
 import type { FollowUp, RoutedCancel } from '../../app/follow-up.ts'
 import { serializeInput } from '../../app/input-json.ts'
@@ -40,7 +39,7 @@ export interface NewFollowUp {
 /** What one command sends and cancels. */
 export interface Sends {
   readonly followUps: readonly NewFollowUp[]
-  /** The names to remove in this partition. A cancel for another partition is among the follow-ups. */
+  /** The names to remove in this partition. A cancel for another routing value is among the follow-ups. */
   readonly cancel: readonly string[]
   readonly bytes: number
   /** The validations that asynchronous schemas have not finished yet. Each resolves with its error, or with null. */
@@ -86,12 +85,12 @@ export function sendsOf(entry: Entry, { send = [], cancel = [], routedCancels = 
     const routingValue = routingValueOfCancel(given, invalid)
     const { name } = given
     bytes += nameBytesOf(name, 'cancels', invalid)
-    const lane = outgoingLaneOf(routingValue, context.partition)
-    if (lane === null) {
+    if (context.partition === undefined || hasRoutingValue(entry, partitionBy, routingValue)) {
       cancelHere.push(name)
       continue
     }
-    const [id, input] = [`${idPrefix}.cancel.${index}`, JSON.stringify({ name, routingValue })]
+    const lane = outgoingLaneOf(routingValue, context.partition) ?? applyLane
+    const [id, input] = [`${idPrefix}.${send.length + index}`, JSON.stringify({ name, routingValue })]
     const row = { lane, due: 0, command: cancelCommand.name, tenant, id, caller, input, traceparent, cause, dueAt: now, links: 0 }
     bytes += overheadBytes + Buffer.byteLength(routingValue) + callerBytes
     followUps.push({ row, checked: validateAs(cancelCommand, limits, row) as ValidatedCommand })
@@ -152,7 +151,7 @@ export function sendsOf(entry: Entry, { send = [], cancel = [], routedCancels = 
   return { followUps, cancel: cancelHere, bytes, validations }
 }
 
-/** The value is checked also without partitions, so that a mistake shows before the app gets them. It becomes the key of the cancel. */
+/** The value is checked also without partitions, so that a mistake shows before the app gets them. The key of the cancel begins with it. */
 function routingValueOfCancel(cancel: RoutedCancel, invalid: (problem: string) => HeadraceError): string {
   const unknown = findUnknownName(cancel, ['name', 'routingValue'])
   if (unknown !== undefined)
@@ -160,10 +159,10 @@ function routingValueOfCancel(cancel: RoutedCancel, invalid: (problem: string) =
   const given = cancel.routingValue
   const isNonFinite = typeof given === 'number' && !Number.isFinite(given)
   const value = isNonFinite ? null : routingValueOf('routingValue', '', cancel)
-  if (value !== null && Buffer.byteLength(value) <= keyBytesMax && isStorable(value)) return value
+  if (value !== null && Buffer.byteLength(value) <= routingValueBytesMax && isStorable(value)) return value
   const found = typeof given === 'string' ? `a string of ${Buffer.byteLength(given)} bytes` : isNonFinite ? given : describeType(given)
   throw invalid(
-    `cancels with a routingValue that is ${found}. It must be a finite number, a boolean, or a string of 1 to ${keyBytesMax} bytes without a zero character or an unpaired surrogate.`,
+    `cancels with a routingValue that is ${found}. It must be a finite number, a boolean, or a string of 1 to ${routingValueBytesMax} bytes without a zero character or an unpaired surrogate.`,
   )
 }
 
@@ -174,13 +173,13 @@ export function outgoingLaneOf(routingValue: string | null, partition: Partition
   return target === partition.index ? null : outgoingLane(target)
 }
 
-/**
- * A cancel is strict only within one partition. The check compares routing values instead of partitions, so that its
- * result does not depend on the number of partitions.
- */
-function checkStaysWithSender({ tenant, key }: Entry, partitionBy: string | undefined, routingValue: string | null): void {
-  if (partitionBy === undefined || routingValue === null) return
-  if (routingPrefixOf(routingValue) === routingPrefixOf(partitionBy === byTenant ? tenant : key)) return
+/** Compares routing values instead of partitions, so that what a command does is independent of the number of partitions. */
+const hasRoutingValue = ({ tenant, key }: Entry, partitionBy: string | undefined, routingValue: string): boolean =>
+  partitionBy === undefined || routingPrefixOf(routingValue) === routingPrefixOf(partitionBy === byTenant ? tenant : key)
+
+/** A cancel is strict only within one partition. */
+function checkStaysWithSender(sender: Entry, partitionBy: string | undefined, routingValue: string | null): void {
+  if (routingValue === null || hasRoutingValue(sender, partitionBy, routingValue)) return
   throw new HeadraceError(
     'input-invalid',
     'A named follow-up must have the routing value of its sender. Remove the name, or send an unnamed follow-up that sends the named one.',

@@ -161,3 +161,35 @@ it('follows a flow through partitions, also after a restart, and merges their re
 interface Account {
   readonly account: string
 }
+
+it('marks a step whose onPerformFailed has run', async () => {
+  const script = await startFailing('sqlite', { performOptions: { attempts: 1 }, handlesFailure: true })
+  await send(script, [failingCall, { tag: 'fine' }])
+  await script.clock.advance(0)
+  expect((await flowOf(script)).steps.map(({ state, code }) => [state, code])).toEqual([
+    ['committed', 'perform-failed'],
+    ['committed', undefined],
+  ])
+})
+
+it('shows the error of a redriven call that blocks its key, also after a restart', async () => {
+  const version = { performOptions: { attempts: 2, retryBaseMs: hour, retryMaxMs: hour } }
+  const script = await startFailing('sqlite', version)
+  await send(script, [failingCall])
+  await script.clock.advance(hour)
+  await script.redriveAll()
+  await script.restart(version)
+  expect((await flowOf(script)).steps).toMatchObject([{ state: 'failing', message: 'service down' }])
+})
+
+it("tells a handler's rejection with the code 'cancelled' from a cancel", async () => {
+  const script = await ScriptApp.start()
+  await send(script, [
+    { tag: 'a', name: 'a', rejects: 'cancelled' },
+    { tag: 'b', cancel: ['c'] },
+    { tag: 'c', name: 'c' },
+  ])
+  await script.clock.advance(0)
+  expect(outline(await flowOf(script))).toEqual(['internal rejected', 'internal committed', 'internal cancelled'])
+  expect((await operationsOf(script).rejectedFollowUps({ limit: 10 })).followUps).toHaveLength(1)
+})

@@ -105,7 +105,7 @@ class UnlinkedSteps {
 
 /** Chooses the steps to list, and puts them in the order of the tree. Every node comes after its parent in `nodes`. */
 function listOf(nodes: readonly Node[]): FlowStep[] {
-  const unfinished = nodes.filter(({ step }) => step.state !== 'committed' && step.state !== 'cancelled')
+  const unfinished = nodes.filter(({ step }) => (step.state === 'committed' ? step.code !== undefined : step.state !== 'cancelled'))
   const listed = new Set(unfinished.sort((a, b) => byUrgency(a.step, b.step)).slice(0, urgentMax))
   for (const node of nodes) if (listed.size < listedMax) listed.add(node)
   const listedAncestorOf = ({ parent }: Node): Node | null => {

@@ -7,6 +7,7 @@ import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
 import { matchesId, summarizeOutcome } from '../../home/history-search.ts'
 import type { RejectedFollowUp, RejectionFilter, RejectionList } from '../../link/history-contract.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
+import { isCancelledOutcome } from '../outcome.ts'
 import { rounded } from './activity-samples.ts'
 import { shortened, summaryOfOutcome } from './summaries.ts'
 
@@ -22,10 +23,8 @@ interface Kind {
 
 /** Returns the code with which a handler has rejected a follow-up, and null for every other outcome. */
 export function followUpRejectionCode({ followUp }: Entry, outcome: StoredOutcome): string | null {
-  if (followUp === undefined || outcome.status !== 'rejected') return null
-  const code = summarizeOutcome(outcome).code ?? 'none'
-  // Headrace itself rejects a named follow-up that was cancelled after it became a command.
-  return code === 'cancelled' && followUp.name !== undefined ? null : code
+  if (followUp === undefined || outcome.status !== 'rejected' || isCancelledOutcome(outcome)) return null
+  return summarizeOutcome(outcome).code ?? 'none'
 }
 
 export const newestFirst = (a: RejectedFollowUp, b: RejectedFollowUp): number => b.at - a.at || b.position - a.position

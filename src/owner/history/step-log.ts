@@ -42,7 +42,7 @@ export class StepLog {
   addFinished({ command, id }: Entry, origin: FollowUpOrigin, { status, at, position }: StoredOutcome, code: string | null): void {
     // A redrive or a drop can change the state of a failed step.
     const state = status === 'failed' ? 'troubled' : status === 'rejected' && code === null ? 'cancelled' : status
-    this.#add(origin, command, callerId(id), state, at, position, code ?? undefined)
+    this.#add(origin, command, callerId(id), state, at, position, code ?? origin.performError?.code)
   }
 
   #add(

@@ -22,7 +22,9 @@ export async function scanHome(dependencies: StepDependencies, { ref, position, 
   const { tenant } = partsOfId(ref)
   const isCandidate = (scoped: string): boolean => partsOfId(scoped).isFollowUp && partsOfId(scoped).tenant === tenant
   const rows = (await scanRows(dependencies, position)).filter((row) => row.tenant === tenant && row.due !== null)
-  const waiting = (await home.history.waiting({ before: Number.MAX_SAFE_INTEGER })).found.filter(({ id }) => isCandidate(id))
+  const waiting = (await home.history.waiting({ before: Number.MAX_SAFE_INTEGER })).found.filter(
+    ({ id, followUp }) => followUp && isCandidate(id),
+  )
   const outcomes = await readPages((before?: string) => home.history.outcomes({ tenant, before, limit: pageOutcomes }))
   const letters = await readPages((before: number = Number.MAX_SAFE_INTEGER) => home.history.deadLetters({ before }))
   // An earlier outcome with a matching id belongs to a command whose id has been used again.
@@ -37,7 +39,7 @@ export async function scanHome(dependencies: StepDependencies, { ref, position, 
     steps.push({ ...step, message: shortened(letter.message), ...placeInFlow(letter.followUp?.cause) })
   }
   for (const rejection of recorder.rejections.all.filter((each) => each.tenant === tenant))
-    steps.push({ ...stepOfOutcome(rejection, new Set()), state: 'rejected', ...placeInFlow(rejection.cause) })
+    steps.push({ ...stepOfOutcome(rejection, new Set()), ...placeInFlow(rejection.cause) })
   return steps
 }
 

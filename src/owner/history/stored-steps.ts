@@ -42,7 +42,7 @@ export function stepOfWaiting(entry: Entry, backlog: Pick<Backlog, 'retryAtOf'>,
 export function stepOfOutcome(summary: CommandSummary, deadLetters: Pick<ReadonlySet<number>, 'has'>): FoundStep {
   const { command, id, ref, position, status, at, code } = summary
   const failed = deadLetters.has(position) ? 'dead' : 'dropped'
-  const state = status === 'failed' ? failed : status === 'rejected' && code === 'cancelled' ? code : status
+  const state = status === 'failed' ? failed : status
   return { command, id, ref, position, at, state, code: code ?? undefined }
 }
 

@@ -81,7 +81,9 @@ function timezoneProblem(timezone: unknown): string | null {
   if (!Cron.validate('@daily', optionsIn(timezone)).valid)
     return `The time zone '${timezone.slice(0, timezoneCharactersMax)}' is unknown. ${remedy}`
   const likely = ambiguousZones.get(timezone.toUpperCase())
-  return likely === undefined ? null : `The time zone '${timezone}' has several meanings. Write the name of a place, such as '${likely}'.`
+  return likely === undefined
+    ? null
+    : `The time zone '${timezone}' has several meanings. Write the name of a place, such as '${likely}'. For a time that ignores daylight saving, write an offset such as '-05:00'.`
 }
 
 function expressionProblem(expression: unknown, timezone: string, allowsYear: boolean): string | null {

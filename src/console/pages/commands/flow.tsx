@@ -26,11 +26,22 @@ const looks: Readonly<Record<StepState, { readonly tone: Tone; readonly label?: 
 
 const stepStates = Object.keys(looks) as StepState[]
 const labelOf = (state: StepState): string => looks[state].label ?? state
+const isHandledFailure = ({ state, code }: FlowStep): boolean => state === 'committed' && code !== undefined
 const totalOf = ({ counts }: Flow): number => Object.values(counts).reduce((sum, count) => sum + count, 0)
 
 export function FlowNotice({ flow }: { readonly flow: Flow }) {
   const [worst] = stepStates.flatMap((state) => flow.steps.filter((step) => step.state === state))
-  if (worst === undefined || looks[worst.state].problem === undefined) return null
+  if (worst === undefined || looks[worst.state].problem === undefined) {
+    const handled = flow.steps.find(isHandledFailure)
+    return handled === undefined ? null : (
+      <Notice tone="warn">
+        <strong>
+          A later call has failed: <StepLink step={handled} />.
+        </strong>{' '}
+        {noteOf(handled)}
+      </Notice>
+    )
+  }
   const others = stepStates.reduce((sum, state) => sum + (looks[state].problem ? (flow.counts[state] ?? 0) : 0), -1)
   return (
     <Notice tone={looks[worst.state].tone}>
@@ -73,7 +84,10 @@ function StepRow({ step, sender }: { readonly step: FlowStep; readonly sender: F
   return (
     <li style={{ '--depth': Math.min(depth, indentsMax) }} class={depth > 0 ? 'nested' : undefined}>
       <div>
-        <StepLink step={step} /> <Badge tone={looks[state].tone}>{labelOf(state)}</Badge>{' '}
+        <StepLink step={step} />{' '}
+        <Badge tone={isHandledFailure(step) ? 'warn' : looks[state].tone}>
+          {isHandledFailure(step) ? 'perform failed' : labelOf(state)}
+        </Badge>{' '}
         <span class="muted">{followsGap ? 'after steps that are not shown' : depth > indentsMax && `sent by ${sender?.command}`}</span>
         {note && <p>{note}</p>}
       </div>
@@ -88,7 +102,9 @@ function StepLink({ step: { command, ref, key, state } }: { readonly step: FlowS
   return <a href={ref === undefined ? linkTo('scheduled', { command, key }) : linkToCommand(ref)}>{command}</a>
 }
 
-function noteOf({ state, at, code, message, attempts, retryAt }: FlowStep): string | undefined {
+function noteOf(step: FlowStep): string | undefined {
+  const { state, at, code, message, attempts, retryAt } = step
+  if (isHandledFailure(step)) return `The attempts ended with ${code}, and onPerformFailed has committed.`
   if (state === 'waiting') return at > Date.now() ? `Due ${formatRelative(at)}.` : 'Due, and waits for its turn.'
   if (state === 'running') return 'perform has been called.'
   if (state === 'blocked') return 'An earlier command of its key has failed.'

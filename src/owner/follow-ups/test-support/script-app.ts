@@ -36,7 +36,8 @@ export interface Step {
   readonly cancel?: readonly string[]
   /** Sends this many follow-ups, tagged with their index. */
   readonly many?: { readonly count: number; readonly to?: string; readonly afterMs?: number }
-  readonly rejects?: boolean
+  /** True for the code 'no'. */
+  readonly rejects?: boolean | string
 }
 export type Sent = Step & FollowUpOptions & { readonly to?: string }
 
@@ -182,7 +183,7 @@ export class ScriptApp {
         ...Array.from({ length: many?.count ?? 0 }, (_, index) => ({ ...many, tag: `${tag}.${index}`, key: `k${index}` })),
       ]
       const followUps = sent.map(({ to = 'internal', afterMs, at, name, ...step }) => followUp(named(to), step, { afterMs, at, name }))
-      return rejects === true ? reject('no') : accept(null, { send: followUps, cancel })
+      return rejects ? reject(rejects === true ? 'no' : rejects) : accept(null, { send: followUps, cancel })
     }
     const common = { input: stepSchema, key: ({ key = 'k' }: Step) => key, retries: 1, onRejected }
     const withTables = {
