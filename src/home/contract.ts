@@ -470,8 +470,8 @@ export interface Home {
    * never waits behind the reads for callers.
    */
   outcomes(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, StoredOutcome>>
-  /** Returns the waiting commands that home stores under the given ids, using a single read. */
-  waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>>
+  /** Returns the waiting commands that home stores under the given ids, using a single read. `purpose` is as in `outcomes`. */
+  waitingAmong(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, KnownId>>
   /** Returns the numbers of stored items. The cost does not depend on how many commands are waiting. */
   counts(): Promise<HomeCounts>
   /** Returns the command log's read positions from the last commit that set `positions`, or null if no commit has set them. */

@@ -190,7 +190,8 @@ export interface FollowUpStore {
   due(page: DuePage): Promise<DueFollowUps>
   /** Counts the rows that `due` would return without a size limit. */
   countDue(page: Omit<DuePage, 'bytesMax'>): Promise<number>
-  list(filter: RangeFilter): Promise<StoredFollowUp[]>
+  /** A read for the batch `loop` never waits behind the reads for callers and operators. */
+  list(filter: RangeFilter, purpose?: 'loop'): Promise<StoredFollowUp[]>
   /** Returns the last number of the range that begins after this number, or null if no row follows. */
   rangeEnd(after: number): Promise<number | null>
   /** Commits changes outside of a batch. `position` is the highest position that has been assigned so far. */

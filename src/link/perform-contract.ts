@@ -33,8 +33,8 @@ export interface PerformHost {
   /** Aborts when the owner gives up all of its calls. It then ignores how they end. */
   readonly signal: AbortSignal
   ask(message: QueryMessage): Promise<string>
-  /** Called when the call is passed to a process that has loaded the app. */
-  readonly onReached?: () => void
+  /** Present if the command has a rate limit. Await it right before each time that the call's code is run. */
+  readonly awaitTurn?: (() => Promise<void>) | undefined
 }
 
 /** Runs one call of `perform`, in this process or in another. Never rejects. */

@@ -85,7 +85,6 @@ export class PerformerProcess {
     if (this.hasEnded) return Promise.resolve({ end: null, exit: this.#exit })
     const result = deferred<CallResult>()
     this.#calls.set(++this.#lastCall, { result, host })
-    host.onReached?.()
     this.#send({ kind: 'call', number: this.#lastCall, call })
     return result.promise
   }

@@ -75,7 +75,7 @@ export class Performers {
         if (end !== null) return end
         continue
       }
-      const performer = await this.#readyProcess(shared, host.signal)
+      const performer = await this.#readyProcess(shared, host)
       if (performer === null) break
       performer.blockedMsMax = sharedBlockedMsMax
       const result = await performer.call(call, host)
@@ -112,7 +112,7 @@ export class Performers {
   async #callAlone(call: PerformCall, host: PerformHost): Promise<CallResult | null> {
     const { timeoutMs } = performLimitsOf(call.command, this.#definition.commands.get(call.command)?.options.performOptions)
     for (;;) {
-      const performer = await this.#readyProcess(call.command, host.signal)
+      const performer = await this.#readyProcess(call.command, host)
       if (performer === null) return null
       const { isFresh } = performer
       performer.blockedMsMax = timeoutMs + aloneSlackMs
@@ -124,11 +124,12 @@ export class Performers {
     }
   }
 
-  /** Resolves with a process that has loaded the app, or with null once `signal` has aborted. */
-  async #readyProcess(name: string, signal: AbortSignal): Promise<PerformerProcess | null> {
+  /** Resolves with a process that has loaded the app, when the call has its turn. Resolves with null once `signal` has aborted. */
+  async #readyProcess(name: string, { signal, awaitTurn }: PerformHost): Promise<PerformerProcess | null> {
     for (let attempt = 0; !signal.aborted; attempt++) {
       const performer = this.#processOf(name)
-      if ((await performer.ready) && performer.takesCalls) return performer
+      if (await performer.ready) await awaitTurn?.()
+      if (performer.takesCalls) return performer
       await pause(
         backoffMs(attempt, restartBaseMs, restartMaxMs, () => 1),
         signal,

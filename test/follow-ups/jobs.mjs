@@ -56,10 +56,10 @@ const countSteps = query('job.steps', {
 })
 
 /** Defines a command that calls the service. The input can name a fault before the call, and the response a fault after it. */
-const calling = (name, timeoutMs, concurrency) =>
+const calling = (name, timeoutMs, limits) =>
   command(name, {
     ...job,
-    performOptions: { attempts: 1, timeoutMs, concurrency },
+    performOptions: { attempts: 1, timeoutMs, ...limits },
     async perform(context) {
       process.emit('job.call')
       const { ABORT_FILE } = process.env
@@ -75,7 +75,13 @@ const calling = (name, timeoutMs, concurrency) =>
     },
   })
 
-const internal = [noting('job.note'), calling('job.call', 120_000), calling('job.short-call', 2_000), calling('job.single-call', 2_000, 1)]
+const internal = [
+  noting('job.note'),
+  calling('job.call', 120_000),
+  calling('job.short-call', 2_000),
+  calling('job.single-call', 2_000, { concurrency: 1 }),
+  calling('job.paced-call', 120_000, { rate: { calls: 2, seconds: 1 } }),
+]
 if (process.env.VERSION !== 'old') internal.push(noting('job.new-note'), calling('job.new-call', 120_000))
 
 const send = command('job.send', {

@@ -43,7 +43,7 @@ export async function deadLettersOf({ url }: Node): Promise<DeadLetter[] | undef
 
 /** A follow-up of the app in `jobs.mjs`. */
 export interface Job {
-  readonly command: 'job.note' | 'job.call' | 'job.short-call' | 'job.single-call' | 'job.new-note' | 'job.new-call'
+  readonly command: 'job.note' | 'job.call' | 'job.short-call' | 'job.single-call' | 'job.paced-call' | 'job.new-note' | 'job.new-call'
   readonly name: string
   readonly afterMs?: number
   readonly fault?: string

@@ -75,6 +75,19 @@ describe('under headrace start', () => {
     expect(await deadLettersOf(node)).toEqual([])
   })
 
+  test('the calls that are repeated after a performer has died keep the rate', async () => {
+    const world = await World.create('jobs', 'one SQLite file')
+    const node = await world.startNode()
+    const names = [...'abcdefgh']
+    const repeatedAt: number[] = []
+    world.respond = ({ subject }) => (world.callsOf(subject).length === 1 ? never() : { count: repeatedAt.push(performance.now()) })
+    await sendJobs(node, ...names.map((name): Job => ({ command: 'job.paced-call', name })))
+    await poll(() => world.calls).toHaveLength(names.length)
+    process.kill(world.calls[0]?.pid as number, 'SIGKILL')
+    await poll(() => appliedJobs(world)).toHaveLength(names.length)
+    expect((repeatedAt.at(-1) as number) - (repeatedAt[1] as number)).toBeGreaterThan(2_000)
+  })
+
   test('a follow-up whose schema ends the owner when it is due becomes a dead letter', async () => {
     const world = await World.create('jobs', 'one SQLite file')
     const node = await world.startNode('node', { FATAL_INPUT: 'faulty' })

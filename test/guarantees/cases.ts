@@ -316,7 +316,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
     },
     {
       file: 'test/partitions/moves.long.test.ts',
-      name: 'partitions > move one at a time, and no caller gets an error, when a node joins, drains, resumes and stops, on shared tables',
+      name: 'partitions > move one at a time when a node joins, drains and resumes, and together when it stops, with no error for callers, on shared tables',
     },
   ],
   'A process dies while a follow-up goes from one partition to another.': [

@@ -21,8 +21,8 @@ async function during(work: () => Promise<unknown>, probe: () => unknown): Promi
   await Promise.all([work().finally(() => (isRunning = false)), probing()])
 }
 
-/** Checks that `change` moves only `moves` partitions. A moving partition has two processes, and at most one may move at a time. */
-async function expectMoves(group: PartitionedGroup, moves: number, change: () => Promise<unknown>): Promise<void> {
+/** Checks that `change` moves only `moves` partitions. A moving partition has two processes, and `atOnce` of them may move at a time. */
+async function expectMoves(group: PartitionedGroup, moves: number, change: () => Promise<unknown>, atOnce = 1): Promise<void> {
   const seen = new Set(group.partitionProcesses)
   let most = 0
   await during(change, () => {
@@ -31,7 +31,7 @@ async function expectMoves(group: PartitionedGroup, moves: number, change: () =>
     for (const pid of processes) seen.add(pid)
   })
   const { length: count } = group.indexes
-  expect({ moves: seen.size - count, atOnce: most - count }).toEqual({ moves, atOnce: 1 })
+  expect({ moves: seen.size - count, atOnce: most - count }).toEqual({ moves, atOnce })
 }
 
 /** Takes a node out of the callers' list, as a load balancer would, and stops it. */
@@ -44,7 +44,7 @@ async function stop(group: PartitionedGroup, member: Member): Promise<void> {
 }
 
 describe.skipIf(missing !== null)(`partitions${skipSuffix(missing)}`, () => {
-  it('move one at a time, and no caller gets an error, when a node joins, drains, resumes and stops, on shared tables', async () => {
+  it('move one at a time when a node joins, drains and resumes, and together when it stops, with no error for callers, on shared tables', async () => {
     const group = await groupForTest({ layout: 'shared tables', count: 4, environments: [patient] })
     const first = group.members[0] as Member
     await group.write(async () => {
@@ -52,7 +52,7 @@ describe.skipIf(missing !== null)(`partitions${skipSuffix(missing)}`, () => {
       const second = group.members[1] as Member
       await expectMoves(group, 2, () => group.drain(second, 'drain').then(() => group.untilSpread([first])))
       await expectMoves(group, 2, () => group.drain(second, 'resume').then(() => group.untilSpread()))
-      await expectMoves(group, 2, () => stop(group, first).then(() => group.untilSpread()))
+      await expectMoves(group, 2, () => stop(group, first).then(() => group.untilSpread()), 2)
     })
     await group.expectConsistent()
     expect(group.callers.failures).toEqual([])

@@ -40,7 +40,8 @@ export function followUpReads(participant: PostgresParticipant, writer: FencedWr
       }
     },
     countDue: async (page) => Number((await read('lookup', sql.countDueFollowUps(page)))[0]?.[0]?.['count']),
-    list: async (filter) => sql.followUpsIn((await readWithRetry(() => read('lookup', sql.listFollowUps(filter))))[0] ?? []),
+    list: async (filter, purpose) =>
+      sql.followUpsIn((await readWithRetry(() => read(purpose === 'loop' ? 'query' : 'lookup', sql.listFollowUps(filter))))[0] ?? []),
     async rangeEnd(after) {
       const [[end] = []] = await readWithRetry(() => read('lookup', sql.followUpRangeEnd(after)))
       return end?.['number'] == null ? null : Number(end['number'])

@@ -354,10 +354,10 @@ export class PostgresHome implements DecidingHome {
     return this.#findOutcomes(ids, purpose === 'loop' ? this.#runQuery : this.#runLookup)
   }
 
-  async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
+  async waitingAmong(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, KnownId>> {
     this.#writer.throwIfFailed()
     if (this.#writer.counts.waiting === 0) return new Map()
-    const [rows] = await this.#lookup(sql.knownAmong(ids))
+    const [rows] = await (purpose === 'loop' ? this.#read(sql.knownAmong(ids)) : this.#lookup(sql.knownAmong(ids)))
     return new Map([...sql.knownIn(rows)].map(([id, { position: _, ...known }]) => [id, known]))
   }
 

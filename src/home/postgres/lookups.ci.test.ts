@@ -47,6 +47,8 @@ describe.skipIf(missing !== null)(`the batch loop of a home in PostgreSQL${skipS
       await home.suspect([2], 1)
       expect(await home.parked({ ...page, keys: [waiting.key], keyLimit: 1 })).toHaveLength(1)
       await home.followUps.due(duePage)
+      await home.followUps.list({ after: 0, limit: 1 }, 'loop')
+      expect((await home.waitingAmong([waiting.id], 'loop')).size).toBe(1)
       // An operator's change reads while it holds the lock that the next batch needs.
       await home.drop(1)
       await commitOf(home, { position: 3, done: [2], outcomes: [outcomeOf(waiting)] })

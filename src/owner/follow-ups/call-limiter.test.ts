@@ -4,6 +4,8 @@ import { performLimitsOf } from '../../app/perform.ts'
 import { testSeed } from '../../testing/random-seed.ts'
 import { CallLimiter } from './call-limiter.ts'
 
+const call = { tenant: 'a' }
+
 /** Starts all allowed calls after each of the gaps, and returns their times. */
 function startTimes(calls: number, gaps: readonly number[], partitions = 1): number[] {
   const limiter = new CallLimiter(performLimitsOf('mail', { rate: { calls, seconds: 1 } }), partitions)
@@ -12,8 +14,7 @@ function startTimes(calls: number, gaps: readonly number[], partitions = 1): num
   for (const gap of gaps) {
     now += gap
     for (let free = limiter.free(now); free > 0; free--) {
-      limiter.take('a')(now)
-      limiter.release('a')
+      if (limiter.takeTurn(call, now) > 0) throw new Error('A call that may start has no turn.')
       times.push(now)
     }
   }
@@ -43,10 +44,15 @@ test('the shares of the partitions add up to no more than the rate', () => {
 
 test('no further call starts while a call waits for its process', () => {
   const limiter = new CallLimiter(performLimitsOf('mail', { rate: { calls: 5, seconds: 1 } }), 1)
-  const reached = limiter.take('a')
+  limiter.takeSlot(call)
   expect(limiter.free(4_000)).toBe(0)
-  reached(4_000)
+  limiter.takeTurn(call, 4_000)
   expect([limiter.free(4_000), limiter.free(4_200)]).toEqual([0, 1])
+})
+
+test('a call that is repeated waits for another turn', () => {
+  const limiter = new CallLimiter(performLimitsOf('mail', { rate: { calls: 5, seconds: 1 } }), 1)
+  expect([0, 0, 160].map((now) => limiter.takeTurn(call, now))).toEqual([0, 160, 0])
 })
 
 test('a clock that is set back does not stop the calls', () => {

@@ -3,13 +3,18 @@
  * returned, which may be long after its timeout.
  *
  * The rate limit spaces the calls evenly (the generic cell rate algorithm, ITU-T I.371). So it has no burst to remember,
- * and a new owner keeps the rate by waiting for one interval. A call counts toward the rate when it *reaches* the code
- * of `perform`, because calls that wait for a process would otherwise reach it together.
+ * and a new owner keeps the rate by waiting for one interval. A call takes its *turn* in the rate right before its code
+ * runs, and again if the end of a process makes it run again. Calls that have waited for a process would otherwise
+ * reach the service together.
  */
 import type { PerformLimits } from '../../app/perform.ts'
 
 /** Calls start with commits, so they may catch up on this much lost time, in milliseconds. */
 const toleranceMs = 50
+
+interface Call {
+  readonly tenant: string
+}
 
 export class CallLimiter {
   readonly limits: PerformLimits
@@ -18,8 +23,8 @@ export class CallLimiter {
   /** Zero without a rate limit. */
   readonly #intervalMs: number
   #nextStartAt: number
-  /** The number of calls that have a slot, and have not reached the code yet. */
-  #onTheirWay = 0
+  /** The calls that have a slot, and have not taken their first turn yet. */
+  readonly #beforeTurn = new Set<Call>()
 
   /** Each partition gets an equal share of the rate. `lastStartAt` is the latest time at which an earlier owner may have started a call. */
   constructor(limits: PerformLimits, partitionCount: number, lastStartAt = Number.NEGATIVE_INFINITY) {
@@ -39,30 +44,36 @@ export class CallLimiter {
   free(now: number): number {
     const slots = this.limits.concurrency - this.slotsTaken
     if (this.#intervalMs === 0) return slots
+    return Math.min(slots, Math.floor(Math.min(-this.#msUntilTurn(now), toleranceMs) / this.#intervalMs) + 1 - this.#beforeTurn.size)
+  }
+
+  #msUntilTurn(now: number): number {
     // The clock may have been set back.
     this.#nextStartAt = Math.min(this.#nextStartAt, now + this.#intervalMs)
-    return Math.min(slots, Math.floor(Math.min(now - this.#nextStartAt, toleranceMs) / this.#intervalMs) + 1 - this.#onTheirWay)
+    return this.#nextStartAt - now
+  }
+
+  /** Returns 0 if the call has got its turn. Otherwise returns how long to wait before trying again, in milliseconds. */
+  takeTurn(call: Call, now: number): number {
+    const waitMs = this.#msUntilTurn(now)
+    if (waitMs > 0) return Math.ceil(waitMs)
+    this.#beforeTurn.delete(call)
+    this.#nextStartAt = Math.max(this.#nextStartAt, now - toleranceMs) + this.#intervalMs
+    return 0
   }
 
   freeFor(tenant: string): number {
     return this.limits.tenantConcurrency - (this.#slotsByTenant.get(tenant) ?? 0)
   }
 
-  /** Takes a slot. Returns the function to call when the call reaches the code, or has ended before that. */
-  take(tenant: string): (now: number) => void {
-    let isOnItsWay = this.#intervalMs > 0
-    this.#count(tenant, 1)
-    if (isOnItsWay) this.#onTheirWay += 1
-    return (now) => {
-      if (!isOnItsWay) return
-      isOnItsWay = false
-      this.#onTheirWay -= 1
-      this.#nextStartAt = Math.max(this.#nextStartAt, now - toleranceMs) + this.#intervalMs
-    }
+  takeSlot(call: Call): void {
+    this.#count(call.tenant, 1)
+    if (this.#intervalMs > 0) this.#beforeTurn.add(call)
   }
 
-  release(tenant: string): void {
-    this.#count(tenant, -1)
+  releaseSlot(call: Call): void {
+    this.#count(call.tenant, -1)
+    this.#beforeTurn.delete(call)
   }
 
   #count(tenant: string, change: 1 | -1): void {

@@ -21,6 +21,7 @@ import type { Loop } from '../batch-loop.ts'
 import { yieldToLoop } from '../history/summaries.ts'
 import type { FailingPerform } from './failing-performs.ts'
 import type { FollowUps } from './follow-ups.ts'
+import { withKnownPlaceholders } from './placeholders.ts'
 import { isFollowUpName } from './send.ts'
 
 export const listLimitMax = 10_000
@@ -145,11 +146,11 @@ export class FollowUpInspection {
     return this.#viewOf(await this.#find(ref))
   }
 
-  async #find(ref: FollowUpRef): Promise<StoredFollowUp> {
+  async #find(ref: FollowUpRef, purpose?: 'loop'): Promise<StoredFollowUp> {
     const isNamed = 'name' in ref
     const isValid = isNamed ? isFollowUpName(String(ref.name)) : Number.isSafeInteger(ref.number) && ref.number > 0
     const filter = isNamed ? { after: 0, name: String(ref.name) } : { after: ref.number - 1 }
-    const [found] = isValid ? await this.#dependencies.home.followUps.list({ ...filter, limit: 1 }) : []
+    const [found] = isValid ? await this.#dependencies.home.followUps.list({ ...filter, limit: 1 }, purpose) : []
     if (found !== undefined && (isNamed || found.number === ref.number)) return found
     const described = isNamed ? `named ${JSON.stringify(String(ref.name).slice(0, 80))}` : `with the number ${ref.number}`
     throw new HeadraceError('follow-up-unknown', `No follow-up ${described} is waiting. It may have been applied or cancelled.`)
@@ -159,7 +160,7 @@ export class FollowUpInspection {
   cancel(ref: FollowUpRef): Promise<FollowUpView> {
     const { followUps, home, backlog, loop } = this.#dependencies
     return loop.betweenBatches(async () => {
-      const found = await this.show(ref)
+      const found = this.#viewOf(await this.#find(ref, 'loop'))
       const { number, name, state, command } = found
       if (found.target !== undefined)
         throw new HeadraceError('follow-up-started', `The follow-up ${number} is on its way to partition ${found.target}. Cancel it there.`)
@@ -185,7 +186,7 @@ export class FollowUpInspection {
     return this.#changeFailing(ref, (row) => {
       const skippedMs = Math.max(0, row.due - now())
       const progress = { ...row.progress, retriedMs: Math.max(0, row.progress.retriedMs - skippedMs) }
-      loaded.replace({ row: { ...row, due: 0, progress }, checked: null, isRenumbered: false })
+      loaded.replace({ row: { ...row, due: row.due - skippedMs, progress }, checked: null, isRenumbered: false })
     })
   }
 
@@ -200,10 +201,11 @@ export class FollowUpInspection {
    * 'follow-up-unknown', 'follow-up-not-failing' or 'follow-up-running'.
    */
   #changeFailing(ref: FollowUpRef, change: (row: FailingFollowUp) => void): Promise<FollowUpView> {
-    const { followUps, backlog, loop } = this.#dependencies
+    const { followUps, home, backlog, loop } = this.#dependencies
     const { loaded } = followUps
     return loop.betweenBatches(async () => {
-      const stored = await this.#find(ref)
+      const found = await this.#find(ref, 'loop')
+      const [stored = found] = found.keepsPlace === true ? await withKnownPlaceholders(home, [found]) : []
       const { number, command } = stored
       // A call can end at any await, and home learns of its end only with the next commit.
       const row = loaded.changing.get(number)?.row ?? stored

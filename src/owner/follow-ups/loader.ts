@@ -77,16 +77,15 @@ export class FollowUpLoader {
     const reads = loaded.queues
       .filter((queue) => queue.needsRead(now))
       .map(async (queue) => this.#load(await queue.read(home.followUps, now, isNew)))
-    for (const read of await Promise.allSettled(reads)) if (read.status === 'rejected') throw read.reason
+    const failed = (await Promise.allSettled(reads)).find((read) => read.status === 'rejected')
+    if (failed === undefined) return
+    // A queue may have read past rows that could not be loaded.
+    loaded.rewind()
+    throw failed.reason
   }
 
   async #load(page: readonly StoredFollowUp[]): Promise<void> {
-    const { home, loaded } = this.#dependencies
-    const readAgain = (error: unknown): never => {
-      loaded.rewind()
-      throw error
-    }
-    const rows = page.some(({ keepsPlace }) => keepsPlace) ? await withKnownPlaceholders(home, page).catch(readAgain) : page
+    const rows = page.some(({ keepsPlace }) => keepsPlace) ? await withKnownPlaceholders(this.#dependencies.home, page) : page
     const validations = rows.map((row) => this.#validate(row))
     for (const [index, row] of rows.entries()) {
       const validation = validations[index] as Validation | Promise<Validation>

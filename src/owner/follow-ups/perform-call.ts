@@ -32,7 +32,7 @@ export async function callPerform(
   if (command === undefined || perform === undefined)
     return { failure: { code: 'command-unknown', message: `The app's file no longer defines perform for '${name}'. Restart the node.` } }
   const { timeoutMs } = performLimitsOf(name, command.options.performOptions)
-  host.onReached?.()
+  if (host.awaitTurn !== undefined) await host.awaitTurn()
   const controller = new AbortController()
   setMaxListeners(0, controller.signal)
   const abort = (reason: unknown): never => {

@@ -14,7 +14,7 @@ import type { NextAttempt } from '../../app/perform-retry.ts'
 import { applyLane, type FollowUpFailure, type PerformProgress } from '../../home/follow-up-contract.ts'
 import type { FollowUpMetrics } from '../../link/follow-up-contract.ts'
 import { cleanUpMsMax, type PerformEnd, type PerformHost, type PerformRunner } from '../../link/perform-contract.ts'
-import { backoffMs } from '../../std/async/backoff.ts'
+import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { withAbort, withCancellation, withTimeout } from '../../std/async/timeout.ts'
@@ -175,25 +175,20 @@ export class Performs {
   }
 
   async #run(item: DueFollowUp): Promise<void> {
-    const { runner, now, wake } = this.#dependencies
-    const { command, tenant, progress } = item.row
+    const { runner, wake } = this.#dependencies
+    const { command, progress } = item.row
     const limiter = this.#limiters.get(command) as CallLimiter
     if (runner === undefined && (progress as PerformProgress).starts > startsMax) {
       const message = `The node stopped or died during ${startsMax} consecutive calls of perform of command '${command}'.`
       return this.#failed(item, { failure: { code: 'perform-died', message } }, limiter.limits, 0, startsMax - 1)
     }
     const release = (): void => {
-      limiter.release(tenant)
+      limiter.releaseSlot(item.row)
       wake()
     }
-    const reached = limiter.take(tenant)
-    const onReached = (): void => {
-      reached(now())
-      if (limiter.limits.rate !== undefined) wake()
-    }
+    limiter.takeSlot(item.row)
     this.#awaited += 1
-    const overrun = (await this.#call(item, limiter.limits, onReached))?.overrun
-    reached(now())
+    const overrun = (await this.#call(item, limiter))?.overrun
     this.#awaited -= 1
     if (overrun === undefined) return release()
     if (this.#lifetime.isClosed) return overrun
@@ -207,7 +202,7 @@ export class Performs {
     )
   }
 
-  async #call(item: DueFollowUp, limits: PerformLimits, onReached: () => void): Promise<PerformEnd | undefined> {
+  async #call(item: DueFollowUp, limiter: CallLimiter): Promise<PerformEnd | undefined> {
     const { definition, loaded, runner, ask } = this.#dependencies
     const { signal } = this.#lifetime
     const { command, id, tenant, caller, input, cause, dueAt, traceparent } = item.row
@@ -221,7 +216,7 @@ export class Performs {
     const attempt = progress.attempts + 1
     const isSuspect = progress.isSuspect === true
     const call = { command, id, tenant, caller, input, attempt, dueAt, traceparent, isSuspect }
-    const host = { signal, ask, onReached }
+    const host = { signal, ask, awaitTurn: limiter.limits.rate && (() => this.#awaitTurn(limiter, item)) }
     const end = await (runner?.(call, host) ?? callPerform(definition, call, host))
     crashPoint('perform.after-call')
     if (signal.aborted) return end
@@ -229,13 +224,20 @@ export class Performs {
     const ms = performance.now() - startedAt
     publish('headrace:perform', () => ({ app: definition.name, command, id, attempt, ms, failure }))
     this.onCallEnded({ command, tenant, id, attempt, ms, failure })
-    if (end.failure !== undefined) this.#failed(item, end, limits, ms, 0)
+    if (end.failure !== undefined) this.#failed(item, end, limiter.limits, ms, 0)
     else {
       loaded.failingPerforms.recordSuccess(item.row)
       const row = { ...item.row, lane: applyLane, due: 0, performed: end.result, progress: undefined }
       loaded.replace({ row, checked: item.checked, isRenumbered: true })
     }
     return end
+  }
+
+  async #awaitTurn(limiter: CallLimiter, { row }: DueFollowUp): Promise<void> {
+    const { now, wake } = this.#dependencies
+    const { signal } = this.#lifetime
+    for (let ms = limiter.takeTurn(row, now()); ms > 0 && !signal.aborted; ms = limiter.takeTurn(row, now())) await pause(ms, signal)
+    wake()
   }
 
   #failed({ row, checked }: DueFollowUp, { failure, next }: FailedCall, limits: PerformLimits, ms: number, starts: number): void {

@@ -20,6 +20,15 @@ async function blockedByCharge(home: HomeKind = 'sqlite', options: Version = ver
   return script
 }
 
+const deletePlaceholder = 'delete from headrace_command where position = (select min(position) from headrace_command)'
+
+async function changeStopped(script: ScriptApp, sql: string): Promise<void> {
+  await script.app.stop()
+  const file = new DatabaseSync(join(script.dataDir, 'shop.sqlite'))
+  file.exec(sql)
+  file.close()
+}
+
 async function expectNothingLeft(script: ScriptApp): Promise<void> {
   expect((await script.app.status()).counts).toMatchObject({ dead: 0, followUps: 0, waiting: 0, blockedKeys: 0 })
 }
@@ -89,19 +98,26 @@ test('an owner of 0.4.0 finds no failure in a blocking dead letter, and no follo
 test.each([
   {
     lost: 'placeholder',
-    sql: 'delete from headrace_command where position = (select min(position) from headrace_command)',
+    sql: deletePlaceholder,
     tags: ['pay', 'ship', 'charge'],
   },
   { lost: 'row', sql: 'delete from headrace_follow_up', tags: ['pay', 'ship'] },
 ])('nothing is stuck after an owner of 0.4.0 has used up the $lost', async ({ sql, tags }) => {
   const script = await blockedByCharge()
   await script.redriveAll()
-  await script.app.stop()
-  const file = new DatabaseSync(join(script.dataDir, 'shop.sqlite'))
-  file.exec(sql)
-  file.close()
+  await changeStopped(script, sql)
   script.perform = () => 'paid'
   await script.restart(version)
   expect(await script.tagsAfter(hour)).toEqual(tags)
+  await expectNothingLeft(script)
+})
+
+test('an operator can give up a follow-up that has lost its placeholder', async () => {
+  const script = await blockedByCharge()
+  await script.redriveAll()
+  await changeStopped(script, deletePlaceholder)
+  await script.restart({ ...version, handlesFailure: true })
+  await script.app.followUps.giveUp({ number: (await script.app.followUps.list()).followUps[0]?.number as number })
+  expect(await script.tagsAfter(0)).toContain('charge')
   await expectNothingLeft(script)
 })

@@ -22,7 +22,7 @@ export const isForPlaceholder = ({ keepsPlace, lane }: StoredFollowUp): boolean 
 
 /** Turns the rows that lack their placeholders into ordinary rows. */
 export async function withKnownPlaceholders(home: Home, rows: readonly StoredFollowUp[]): Promise<StoredFollowUp[]> {
-  const parked = await home.waitingAmong(rows.filter(({ keepsPlace }) => keepsPlace).map(scopedIdOf))
+  const parked = await home.waitingAmong(rows.filter(({ keepsPlace }) => keepsPlace).map(scopedIdOf), 'loop')
   return rows.map((row) => (row.keepsPlace === true && !parked.has(scopedIdOf(row)) ? { ...row, keepsPlace: undefined } : row))
 }
 
@@ -68,7 +68,7 @@ export class Placeholders {
     const { number, name } = origin
     // Many keys may wait for a failing service. A row that was there cannot be cancelled without a name, so it need not be read again.
     if (name === undefined && this.waitingKeys.has(entry.key) && loaded.stageOf(number) !== 'accepted') return null
-    const [row] = await home.followUps.list({ after: number - 1, limit: 1 })
+    const [row] = await home.followUps.list({ after: number - 1, limit: 1 }, 'loop')
     // A batch rejects a follow-up as cancelled if it has a name and no row.
     if (row?.number !== number) return { ...entry, followUp: { ...origin, name: name ?? '' } }
     if (row.due !== null) return null
