@@ -68,7 +68,8 @@ test('a dead follow-up names its cause, and says whether a redrive calls the ser
   const { stdout } = await run('dlq', 'show', String(charge.position))
   expect(stdout).toMatch(new RegExp(`cause +seat.hold at position ${String(body['position'])}\n +cause id +charged\n`))
   expect(stdout).toContain('starts the follow-up again')
-  expect(stdout).not.toContain(' key ')
+  expect(stdout).toMatch(new RegExp(`\\bkey +${charge.key}\n`))
+  expect(charge.key).not.toContain('follow-up')
   await node.line(/A call of perform of 'payment.charge' failed: the service is down/)
 
   rmSync(downFile)
