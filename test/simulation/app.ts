@@ -2,7 +2,18 @@
  * The simulated app, which increments counters like test/cluster/app.mjs. Its `step` table has no primary key, so that
  * a command that is applied twice shows up as a duplicate row.
  */
-import { accept, type AnyCommand, type App, command, defineApp, query, type ReadDatabase, type Schedule, table } from '../../dist/index.js'
+import {
+  accept,
+  type AnyCommand,
+  type App,
+  command,
+  defineApp,
+  type IdentifyOptions,
+  query,
+  type ReadDatabase,
+  type Schedule,
+  table,
+} from '../../dist/index.js'
 import { z } from 'zod'
 import { partitionOfValue } from '../../dist/app/routing.js'
 import { databasesOf, type Layout, shardServersOf } from './databases.ts'
@@ -69,13 +80,14 @@ export function failFirstAttempts(id: string, fails: number): void {
   throw new Error('not yet')
 }
 
-/** Returns further commands and schedules for the app. `steps` is the database that has the tables `step` and `effect`. */
+/** Returns further commands and schedules for the app, and identifies its tenants. `steps` is the database that has the tables `step` and `effect`. */
 export type AppExtension = (
   steps: ReturnType<typeof databasesOf>['steps'],
   routeBy: RouteBy,
 ) => {
   readonly commands: readonly AnyCommand[]
   readonly schedules: Readonly<Record<string, Schedule>>
+  readonly identify: IdentifyOptions
 }
 
 /** Creates the simulated app. Each higher `version` has one more command, so that a node with the newer version should become the owner. */
@@ -202,7 +214,7 @@ export function makeApp({ layout, partitioning, queues = {}, extend, liveSince }
   const versionCommands = Array.from({ length: version }, (_, n) =>
     command(`counter.version${n + 1}`, { input: nameInput, key: ({ name }) => name, run: async () => accept(n) }),
   )
-  const { commands = [], schedules = {} } = extend?.(steps, routeBy) ?? {}
+  const { commands = [], schedules = {}, identify } = extend?.(steps, routeBy) ?? {}
   return defineApp({
     name: 'counters',
     nodeName,
@@ -210,6 +222,7 @@ export function makeApp({ layout, partitioning, queues = {}, extend, liveSince }
     ...(home === undefined ? {} : { home }),
     commands: [add, raise, bump, tally, ping, ...versionCommands, ...commands],
     schedules,
+    ...(identify && { identify }),
     // No query can read the counters of several shards.
     queries: [count, now, ...(partitioning?.hasShards ? [] : [total]), pong, ...live],
     ...queues,

@@ -105,7 +105,7 @@ export async function history({
   const servers = [home, ...otherServers.map((name) => new Postgres(name, schema))]
   const nodesCount = shared ? (sharedNodesCount ?? 2 + (world.seed % 2)) : 1
   const enabled = new Set(components ?? chooseComponents(world))
-  const followUps = enabled.has('follow-ups') ? new FollowUps(() => context) : null
+  const followUps = enabled.has('follow-ups') ? new FollowUps(() => context, partitionCount) : null
   const losses = shared ? new FailoverLosses(servers, rules) : null
   if (losses !== null)
     for (const server of servers) {
@@ -135,7 +135,7 @@ export async function history({
     { length: nodesCount },
     (_, n) => new Node(world, outside, n + 1, make, shared ? null : new Disk(outside), partitionCount),
   )
-  if (followUps !== null) for (const node of nodes) node.now = followUps.now
+  for (const node of nodes) followUps?.observe(node)
   const actions = [
     ...mix,
     ...(shared && servers.length > 1 ? phaseTwoMix : []),

@@ -8,8 +8,11 @@
 import { connect } from 'node:net'
 import Fastify, { type FastifyInstance } from 'fastify'
 import type { App } from '../../dist/index.js'
+import type { Definition } from '../../dist/app/definition.js'
+import { identifyCaller } from '../../dist/app/identify-caller.js'
 import { headrace } from '../../dist/edge/index.js'
 import type { RunningApp } from '../../dist/cluster/open-app.js'
+import type { PerformRunner } from '../../dist/link/perform-contract.js'
 import { EdgeLink } from '../../dist/partitions/edge-link.js'
 import { openNode } from '../../dist/partitions/open-node.js'
 import { openReader } from '../../dist/process/reader.js'
@@ -41,6 +44,8 @@ export class Node implements OwnerHost {
   skewMs = 0
   /** Reads the wall clock for the owner. A history replaces this function to record the times. */
   now = (): number => Date.now()
+  /** Set in a history whose app has `perform`. */
+  performRunnerFor: ((definition: Definition) => PerformRunner) | undefined
   edge: Process | null = null
   reader: Process | null = null
   /** The app that runs in the owner process, or null while that process is starting. */
@@ -131,6 +136,9 @@ export class Node implements OwnerHost {
       waitingMax: 1_000_000,
       waitingUnitsMax: 1024 ** 3,
     })
+    // Without `apart`, the edge also passes the request, which only an app in the same process can take.
+    const identify = link.identify.bind(link)
+    link.identify = (headers) => identify(headers)
     this.#link = link
     this.#subscriptions = null
     const served = {
@@ -202,8 +210,11 @@ export class Node implements OwnerHost {
 
   appOptions(): ReturnType<OwnerHost['appOptions']> {
     const reader = new ReaderLink(`${this.#path}/reader`)
+    const { definition } = this.#makeApp(this.name, this.version)
+    const { identify, options } = definition
     return {
-      definition: this.#makeApp(this.name, this.version).definition,
+      definition,
+      performRunner: this.performRunnerFor?.(definition),
       dataDir: this.#dataDir,
       leaveQueue: false,
       nodeIdentity: { name: `${this.host}-0`, life: `life-${this.name}-${this.#startCount}` },
@@ -211,7 +222,8 @@ export class Node implements OwnerHost {
       now: this.now,
       openLoader: async (partition) =>
         partition === undefined ? reader : { load: (message, timeoutMs) => reader.load({ ...message, partition }, timeoutMs) },
-      identify: async () => ({ tenant: 'default', caller: '' }),
+      identify: async (headers) =>
+        identify === null ? { tenant: 'default', caller: '' } : identifyCaller(identify, options.handlerTimeoutMs, headers),
       services: {} as never,
     }
   }

@@ -195,6 +195,26 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'call-cancelled+follow-ups': [['owner/follow-ups/performs.js', 'if (!plan.removes(item.row))', 'if (true)']],
   // Bug: `run` gets the result of another follow-up's call.
   'call-result+follow-ups': [['owner/follow-ups/performs.js', 'performed: end.result', 'performed: (state.result ??= end.result)']],
+  // Bug: a rejected follow-up is dropped, although its command asks for a dead letter.
+  'sent/rejected+follow-ups': [['owner/batch/attempt-state.js', 'if (unwanted !== null)', 'if (false)']],
+  // Bug: the rows that are skipped for a tenant are read again without the first one.
+  'sent/skipped+follow-ups': [['owner/follow-ups/fair-due-queue.js', 'number: place.number - 1 }', 'number: place.number }']],
+  // Bug: the later commands of a blocked key do not wait behind the placeholder of a redriven follow-up.
+  'blocked-order+follow-ups': [['owner/follow-ups/placeholders.js', 'if (endedKeys.has(key))', 'if (false)']],
+  // Bug: `onPerformFailed` runs one attempt early.
+  'call-failed+follow-ups': [['owner/follow-ups/performs.js', 'attempts >= limits.attempts', 'attempts + 1 >= limits.attempts']],
+  // Bug: the delay of `retryLater` is limited to `retryMaxMs`.
+  'call-retry+follow-ups': [['owner/follow-ups/performs.js', 'Math.min(ms, askedDelayMsMax)', 'Math.min(ms, 500)']],
+  // Bug: a call is retried after `giveUp`.
+  'call-retry/give-up+follow-ups': [['owner/follow-ups/performs.js', "isExhausted || next === 'never'", 'isExhausted']],
+  // Bug: an owner that winds down does not wait for its running calls.
+  'call-repeated+follow-ups': [['owner/follow-ups/performs.js', 'const windDownShare = 0.8;', 'const windDownShare = 0;']],
+  // Bug: a call loses its slot when it times out.
+  'call-concurrency+follow-ups': [['owner/follow-ups/performs.js', 'if (overrun === undefined)', 'if (true)']],
+  // Bug: the calls that one commit starts do not count toward the limit of their tenant.
+  'call-concurrency/tenant+follow-ups': [['owner/follow-ups/performs.js', '> (plannedByTenant.get(tenant) ?? 0)', '> 0']],
+  // Bug: the interval between two calls does not make up for the tolerance of the rate limit.
+  'call-rate+follow-ups': [['owner/follow-ups/call-limiter.js', '1_000 + toleranceMs', '1_000']],
   // Bug: a partition ignores the mark of the follow-ups that it has received, and so stores a repeated page again.
   'sent/mark#partitions+follow-ups': [['owner/follow-ups/cross-partition.js', '!isAfterMark(row, received[from])', 'false']],
   // Bug: a partition confirms a page of follow-ups before it has committed the page.
@@ -241,6 +261,7 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'fresh/finished@home-and-server': ['--faults', 'slowCommits'],
   'loss-report@home-and-server': ['--faults', 'failover'],
   'call-after-commit/shown@two-servers+follow-ups': ['--faults', 'trap,slowCommits'],
+  'call-repeated+follow-ups': ['--faults', 'restart,upgrade,drain'],
   'schedule@two-files+follow-ups': ['--faults', 'killOwner'],
   'sent/mark#partitions+follow-ups': ['--faults', 'slowCommits,killOwner,killAgent'],
   'sent/confirmation#partitions+follow-ups': ['--faults', 'slowCommits,killOwner,killAgent'],

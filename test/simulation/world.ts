@@ -63,6 +63,8 @@ export class World {
   isFinished = false
   /** The time at which the last fault ended, or Infinity while a fault is active. */
   lastFaultAt = Number.NEGATIVE_INFINITY
+  /** False as long as every fault has been graceful. */
+  hasHadAbruptFault = false
   /** The time at which the final, fault-free phase of the run began. */
   faultFreeSince = Number.POSITIVE_INFINITY
   readonly violations: Violation[] = []

@@ -35,6 +35,8 @@ export interface SimulationContext {
 export interface Fault {
   /** The kind of target that the fault affects. A target never has two active faults at the same time. */
   readonly at: 'node' | 'server' | 'beside'
+  /** True if the fault only asks a node to stop or to hand over. All other faults are *abrupt*. */
+  readonly isGraceful?: boolean
   /** `node` and `server` are chosen at random. `server` is one of the app's database servers. */
   run(scene: SimulationContext, node: Node, random: Random, server: Postgres): Promise<void>
 }

@@ -39,6 +39,7 @@ export async function injectFaults(context: SimulationContext, names: readonly s
     faultyTargets.add(target)
     world.log(`FAULT f${n}: ${name} at ${target}`)
     world.lastFaultAt = Number.POSITIVE_INFINITY
+    world.hasHadAbruptFault ||= fault.isGraceful !== true
     context.wakeCallers()
     await world.sleep(delayMs)
     const running = fault.run(context, node, random, server).then(() => {

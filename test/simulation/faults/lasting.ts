@@ -94,6 +94,7 @@ async function loseServer(context: SimulationContext, id: string, random: Random
 async function announce({ world, wakeCallers }: SimulationContext, description: string, random: Random): Promise<void> {
   world.log(`FAULT ${description}`)
   world.lastFaultAt = Number.POSITIVE_INFINITY
+  world.hasHadAbruptFault = true
   wakeCallers()
   await world.sleep(random.int(30))
 }

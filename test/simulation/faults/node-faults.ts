@@ -6,6 +6,7 @@ import { network } from '../net/network.ts'
 import { type Fault, randomDurationMs } from './fault.ts'
 
 const nodeFault = (run: Fault['run']): Fault => ({ at: 'node', run })
+const gracefulFault = (run: Fault['run']): Fault => ({ at: 'node', isGraceful: true, run })
 
 export const nodeFaults: Readonly<Record<string, Fault>> = {
   killOwner: nodeFault(async (_, node, random) => node.someOwner(random)?.kill()),
@@ -57,20 +58,20 @@ export const nodeFaults: Readonly<Record<string, Fault>> = {
     node.skewMs = (random.next() - 0.5) * random.pick([1e3, 1e6, 1e10])
     for (const process of node.processes) process.skewMs = node.skewMs
   }),
-  restart: nodeFault(async ({ world }, node, random) => {
+  restart: gracefulFault(async ({ world }, node, random) => {
     if (!node.edge?.alive) return
     await node.terminate()
     await world.sleep(random.int(2_000))
     node.start()
   }),
-  upgrade: nodeFault(async ({ world, nodes }, node, random) => {
+  upgrade: gracefulFault(async ({ world, nodes }, node, random) => {
     if (!node.edge?.alive) return
     await node.terminate()
     node.version = Math.max(...nodes.map(({ version }) => version)) + random.int(2)
     await world.sleep(random.int(500))
     node.start()
   }),
-  drain: nodeFault(async ({ world, nodes, outside }, node, random) => {
+  drain: gracefulFault(async ({ world, nodes, outside }, node, random) => {
     const { owner, app } = random.pick(nodes)
     const drain = (draining: boolean): Promise<void> =>
       new Promise((resolve) => {

@@ -6,61 +6,78 @@ import { partitionOfValue } from '../../../dist/app/routing.js'
 import type { StoredFollowUp } from '../../../dist/home/follow-up-contract.js'
 import type { AppExtension } from '../app.ts'
 import type { SimulationContext } from '../faults/fault.ts'
+import type { Node } from '../node.ts'
 import { plainName } from '../postgres/schemas.ts'
 import type { Changes } from '../postgres/standby.ts'
 import type { Action } from '../workload/caller.ts'
 import { currentProcess, world } from '../world.ts'
-import { callTimeoutMs, type HandlerContext, taskCommands } from './commands.ts'
-import { startOperator } from './operator.ts'
-import { callerTask, spreadOverPartitions, type Task } from './tasks.ts'
-import { type FollowUpTrace, type HandlerRun, latestOf, type ServiceCall, sentBy } from './trace.ts'
+import { type HandlerContext, taskCommands } from './commands.ts'
+import { type OperatorRecord, startOperator } from './operator.ts'
+import { Service } from './service.ts'
+import { hasPerform, spreadOverPartitions, submissionsOf, type Task } from './tasks.ts'
+import { type FollowUpTrace, type HandlerRun, latestOf, sentBy } from './trace.ts'
 
-const sendTask: Action = async (caller, id, random) => {
-  const { partitionCount } = caller.node
-  const task = partitionCount === 1 ? callerTask(id, random) : spreadOverPartitions(callerTask(id, random), random)
-  const headers = { 'content-type': 'application/json', 'idempotency-key': id, ...(random.chance(0.3) && { prefer: 'respond-async' }) }
-  const payload = JSON.stringify(task)
-  caller.world.log(`${caller.name} sends the task ${payload.slice(0, 2_000)}`)
-  await caller.sendWithRetry({ method: 'POST', url: `/commands/task.${task.kind}`, headers, payload }, random)
+const sendTasks: Action = async (caller, id, random) => {
+  for (const { tenant, task: given } of submissionsOf(id, random)) {
+    const task = caller.node.partitionCount === 1 ? given : spreadOverPartitions(given, random)
+    const prefer = random.chance(0.3) && { prefer: 'respond-async' }
+    const headers = { 'content-type': 'application/json', 'idempotency-key': id, tenant, ...prefer }
+    const payload = JSON.stringify(task)
+    caller.world.log(`${caller.name} sends a task of ${tenant}: ${payload.slice(0, 2_000)}`)
+    await caller.sendWithRetry({ method: 'POST', url: `/commands/task.${task.kind}`, headers, payload }, random)
+  }
 }
 
 export class FollowUps {
   /** The extra actions that callers perform in addition to their usual requests. */
-  readonly actions = new Array<Action>(14).fill(sendTask)
-  readonly extension: AppExtension = taskCommands({
-    recordRun: (task, context) => this.#recordRun(task, context),
-    callService: (task, id) => this.#callService(task, id),
-  })
+  readonly actions = new Array<Action>(14).fill(sendTasks)
+  readonly extension: AppExtension
   readonly #context: () => SimulationContext
+  readonly #service = new Service({ readClock: () => this.#readClock(), hasCommittedCause: (label) => this.#hasCommittedCause(label) })
+  readonly #operator: OperatorRecord = { deadLetters: [] }
   readonly #runs: HandlerRun[] = []
-  readonly #calls: ServiceCall[] = []
   readonly #clock: number[] = []
-  readonly #deadIds = new Set<string>()
+  /** The labels of follow-ups whose cause is known to have committed, even if a failover has lost it since. */
+  readonly #causedLabels = new Set<string>()
   readonly #lostIds = new Set<string>()
-  readonly #lostRuns: HandlerRun[] = []
+  readonly #lostDeadLetterPositions = new Set<number>()
 
-  constructor(context: () => SimulationContext) {
+  constructor(context: () => SimulationContext, partitionCount: number) {
     this.#context = context
+    this.extension = taskCommands(
+      {
+        recordRun: (task, handlerContext) => this.#recordRun(task, handlerContext),
+        callService: (performContext) => this.#service.call(performContext),
+        wasDeadLetter: (id) => this.#operator.deadLetters.some((each) => each.id === id),
+      },
+      partitionCount,
+    )
+  }
+
+  /** Records the times that the node's owners read, and their terms. */
+  observe(node: Node): void {
+    node.now = () => this.#clock[this.#readClock()] as number
+    node.performRunnerFor = this.#service.runnerFor
   }
 
   start(): void {
-    startOperator(this.#context(), this.#deadIds)
+    startOperator(this.#context(), this.#operator)
   }
 
-  /** The wall clock of the owners. */
-  readonly now = (): number => {
+  /** Reads the wall clock, and returns the index of that time. */
+  #readClock(): number {
     const now = Date.now()
     if (now !== this.#clock.at(-1)) this.#clock.push(now)
-    return now
+    return this.#clock.length - 1
   }
 
-  #recordRun(task: Task | null, { id, dueAt, performed }: HandlerContext): number {
-    const now = this.now()
+  #recordRun(task: Task | null, { id, key, position, dueAt, performed, error }: HandlerContext): number {
+    const clockIndex = this.#readClock()
     const number = this.#runs.length
-    world.log(`${currentProcess().name} runs ${task?.label ?? 'the schedule'} as ${id} at ${now}: run ${number}`)
+    world.log(`${currentProcess().name} runs ${task?.label ?? 'the schedule'} as ${id} at ${Date.now()}: run ${number}`)
     const usesNames = task?.cancel !== undefined || task?.send?.some(({ name }) => name !== undefined) === true
     const started = new Set(usesNames && currentProcess().alive ? this.#startedLabels() : [])
-    this.#runs.push({ number, task, id, dueAt, performed, clockIndex: this.#clock.length - 1, started })
+    this.#runs.push({ number, task, id, key, position, dueAt, performed, error, clockIndex, started })
     return number
   }
 
@@ -68,9 +85,9 @@ export class FollowUps {
   #startedLabels(): string[] {
     const rows = this.#context()
       .homeRows('headrace_follow_up')
-      .filter(({ command, name }) => command === 'task.call' && name === null)
+      .filter(({ command, name }) => name === null && command !== 'task.tick')
     const stored = rows.map(({ body }) => JSON.parse((JSON.parse(String(body)) as StoredFollowUp).input) as Task)
-    return [...this.#calls, ...stored].map(({ label }) => label)
+    return [...this.#service.calls.map(({ task }) => task), ...stored.filter(hasPerform)].map(({ label }) => label)
   }
 
   #committedRuns(): HandlerRun[] {
@@ -80,30 +97,25 @@ export class FollowUps {
     return numbers.sort((a, b) => a - b).map((number) => this.#runs[number] as HandlerRun)
   }
 
-  /** The service ignores the abort signal, so a response can arrive after its call has timed out. */
-  async #callService({ label, callFails = 0 }: Task, id: string): Promise<number> {
-    const { alive, name, random } = currentProcess()
-    // A killed process still runs to the end of its current event, but nothing that it sends leaves the host.
-    if (!alive) return new Promise(() => {})
-    const isCause = ({ task }: HandlerRun): boolean => task?.send?.some((sent) => sent.label === label) === true
-    const isAfterCause = this.#lostRuns.some(isCause) || this.#committedRuns().some(isCause)
-    const fails = this.#calls.filter((call) => call.label === label).length < callFails
-    const isLate = fails && random.chance(0.3)
-    const receipt = fails && !isLate ? null : this.#calls.length
-    this.#calls.push({ label, id, isAfterCause, receipt })
-    world.log(`${name} calls the service for ${label} as ${id}: receipt ${receipt}`)
-    await world.sleep(isLate ? callTimeoutMs * (0.8 + random.next()) : random.int(random.pick([5, 50, 500])))
-    if (receipt === null) throw new Error('The service has failed.')
-    return receipt
+  #hasCommittedCause(label: string): boolean {
+    if (!this.#causedLabels.has(label)) for (const run of this.#committedRuns()) this.#recordCause(run)
+    return this.#causedLabels.has(label)
+  }
+
+  #recordCause({ task }: HandlerRun): void {
+    for (const { label } of task?.send ?? []) this.#causedLabels.add(label)
   }
 
   /** Records the commits that a failover of home has lost. */
   lost(commits: readonly Changes[]): void {
     for (const changes of commits) {
-      for (const row of changes.get('effect')?.values() ?? []) this.#lostRuns.push(this.#runs[Number(row?.['run'])] as HandlerRun)
+      for (const row of changes.get('effect')?.values() ?? []) this.#recordCause(this.#runs[Number(row?.['run'])] as HandlerRun)
       for (const [table, rows] of changes)
-        for (const row of plainName(table) === 'headrace_follow_up' ? rows.values() : [])
-          if (row !== null) this.#lostIds.add((JSON.parse(String(row['body'])) as StoredFollowUp).id)
+        for (const row of rows.values()) {
+          if (row === null) continue
+          if (plainName(table) === 'headrace_follow_up') this.#lostIds.add((JSON.parse(String(row['body'])) as StoredFollowUp).id)
+          if (plainName(table) === 'headrace_dead_letter') this.#lostDeadLetterPositions.add(Number(row['position']))
+        }
     }
   }
 
@@ -127,7 +139,9 @@ export class FollowUps {
     for (const since = world.now; unfinished().length > 0 && world.now - since < timeoutMs;) await world.sleep(250)
     const runs = this.#committedRuns()
     const partitionOf = (key: string): number => partitionOfValue(key, nodes[0]?.partitionCount ?? 1)
-    const recorded = { calls: this.#calls, clock: this.#clock, deadIds: this.#deadIds, lostIds: this.#lostIds }
+    const deadIds = new Set(this.#operator.deadLetters.map(({ id }) => id))
+    const deadLetters = this.#operator.deadLetters.filter(({ position }) => !this.#lostDeadLetterPositions.has(position))
+    const recorded = { ...this.#operator, calls: this.#service.calls, clock: this.#clock, deadIds, deadLetters, lostIds: this.#lostIds }
     return { runs, sent: sentBy(runs), unfinished: unfinished(), partitionOf, ...recorded }
   }
 }

@@ -4,16 +4,22 @@ import type { Random } from '../../../dist/std/random.js'
 import { HeadraceError } from '../../../dist/std/errors/errors.js'
 import type { SimulationContext } from '../faults/fault.ts'
 import { errorText } from '../world.ts'
+import type { SeenDeadLetter } from './trace.ts'
 
 const pauseMsMax = 2_000
 
-/** Visits the nodes until the history ends. Adds the id of each dead letter to `deadIds` before it is redriven. */
-export function startOperator({ world, nodes, outside }: SimulationContext, deadIds: Set<string>): void {
+/** The operator adds to this record before each action, because a request that fails may still take effect. */
+export interface OperatorRecord {
+  readonly deadLetters: SeenDeadLetter[]
+}
+
+/** Visits the nodes until the history ends. */
+export function startOperator({ world, nodes, outside }: SimulationContext, record: OperatorRecord): void {
   const visit = async (operations: Operations, random: Random): Promise<void> => {
     if (random.chance(0.2)) await operations.followUps?.({ after: 0, limit: 5, command: random.pick([undefined, 'task.call']) })
     const deadLetters = (await operations.deadLetters({ after: 0, limit: 100 })).filter(({ command }) => command.startsWith('task.'))
     if (deadLetters.length === 0) return
-    for (const { id } of deadLetters) deadIds.add(id.slice(id.lastIndexOf('/') + 1))
+    for (const each of deadLetters) record.deadLetters.push({ ...each, id: each.id.slice(each.id.lastIndexOf('/') + 1) })
     world.log(`the operator redrives ${deadLetters.map(({ id }) => id).join(', ')}`)
     if (random.chance(0.5)) await operations.redriveMany?.(deadLetters.map(({ position, diedAt }) => ({ position, diedAt })))
     else for (const { position } of deadLetters) await operations.redrive(position)

@@ -2,6 +2,8 @@
  * What the rules learn about the follow-ups of a history. Every run of a handler gets a number, and writes that number
  * to the table `effect`. At the end, the table shows which runs have committed, and the numbers give their order.
  */
+import type { DeadLetter } from '../../../dist/home/contract.js'
+import type { PerformError } from '../../../dist/index.js'
 import type { Task } from './tasks.ts'
 
 export interface HandlerRun {
@@ -9,8 +11,12 @@ export interface HandlerRun {
   /** Null for the command of the schedule. */
   readonly task: Task | null
   readonly id: string
+  readonly key: string
+  readonly position: number
   readonly dueAt: number | undefined
   readonly performed: unknown
+  /** Present if the handler was `onPerformFailed`. */
+  readonly error: PerformError | undefined
   /** The index in `FollowUpTrace.clock` of the time at which the handler ran. */
   readonly clockIndex: number
   /** The labels of the follow-ups whose `perform` had started when the handler ran. Empty if the task cancels and replaces nothing. */
@@ -18,13 +24,30 @@ export interface HandlerRun {
 }
 
 export interface ServiceCall {
-  readonly label: string
+  readonly task: Task
   readonly id: string
+  readonly tenant: string
+  readonly attempt: number
+  /** Identifies the term of the owner that made the call. A process can be the owner several times. */
+  readonly term: AbortSignal
+  /** The earlier calls for the same task, in order. */
+  readonly earlier: readonly ServiceCall[]
   /** True if the command that sent the follow-up had committed when `perform` was called. */
   readonly isAfterCause: boolean
-  /** The service's response, which differs for every call. Null if the call failed. */
+  readonly isAfterAbruptFault: boolean
+  /** The service's response, which differs for every call. Null if the service responds with an error. */
   readonly receipt: number | null
+  /** The index in `FollowUpTrace.clock` of the start, and how far the owner's wall clock was ahead then. */
+  readonly clockIndex: number
+  readonly skewMs: number
+  /** The simulated times at which `perform` was called, and at which it returned. */
+  readonly startedAt: number
+  endedAt: number
+  /** Null unless the call threw or timed out during its term. `next` is the time that it asked for, if any. */
+  failure: { readonly clockIndex: number; readonly next: number | 'never' | null } | null
 }
+
+export type SeenDeadLetter = Pick<DeadLetter, 'id' | 'key' | 'position' | 'command' | 'code'>
 
 /** A follow-up that a committed run has sent. */
 export interface SentTask {
@@ -46,6 +69,8 @@ export interface FollowUpTrace {
   readonly clock: readonly number[]
   /** The ids of the dead letters that the operator has seen. */
   readonly deadIds: ReadonlySet<string>
+  /** The dead letters that the operator has seen, and that no failover has lost. Each has the id that its handler gets. */
+  readonly deadLetters: readonly SeenDeadLetter[]
   /** The ids of the follow-ups whose rows were written by commits that a failover has lost. */
   readonly lostIds: ReadonlySet<string>
   /** Describes everything that is still unfinished long after the last fault. */

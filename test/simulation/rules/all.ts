@@ -4,18 +4,19 @@
  */
 import type { World } from '../world.ts'
 import { allOrNone } from './all-or-none.ts'
+import { withinConcurrency, withinRate } from './call-limits.ts'
 import { caughtUp } from './caught-up.ts'
 import { durable } from './durable.ts'
 import { ends } from './ends.ts'
 import { final } from './final.ts'
-import { appliedOnce, firesOnce, hasCause, notEarly, sentOrder, staysCancelled } from './follow-ups.ts'
+import { appliedOnce, firesOnce, hasCause, keepsPlace, notEarly, sentOrder, staysCancelled } from './follow-ups.ts'
 import { fresh } from './fresh.ts'
 import { lossReport } from './loss-report.ts'
 import { once } from './once.ts'
 import { oneOwner } from './one-owner.ts'
 import { order } from './order.ts'
 import { placementSettles, uniquePosition } from './partitions.ts'
-import { callAfterCommit, noCancelledCall, realResult, sameCallId } from './perform.ts'
+import { callAfterCommit, fallsBackLast, noCancelledCall, notRepeated, realResult, retriesAsAsked, sameCallId } from './perform.ts'
 import { boundedWait } from './bounded-wait.ts'
 import type { Command, MakeRule, Rule } from './rule.ts'
 import { sameResponse } from './same-response.ts'
@@ -48,10 +49,16 @@ export const rules: Readonly<Record<string, MakeRule>> = {
   'cancelled': staysCancelled,
   'due': notEarly,
   'sent-order': sentOrder,
+  'blocked-order': keepsPlace,
   'schedule': firesOnce,
   'call-id': sameCallId,
   'call-cancelled': noCancelledCall,
   'call-result': realResult,
+  'call-failed': fallsBackLast,
+  'call-retry': retriesAsAsked,
+  'call-repeated': notRepeated,
+  'call-concurrency': withinConcurrency,
+  'call-rate': withinRate,
   'position': uniquePosition,
   'placement': placementSettles,
 }

@@ -1,4 +1,5 @@
 /** Checks the guarantees of follow-ups and schedules, on the runs of handlers that have committed. */
+import { endsRejected, hasPerform } from '../follow-ups/tasks.ts'
 import { type FollowUpTrace, latestOf, type SentTask } from '../follow-ups/trace.ts'
 import type { MakeRule } from './rule.ts'
 
@@ -17,19 +18,19 @@ export const hasCause = followUpRule(({ runs, sent }, violated) => {
   }
 })
 
-/** A follow-up is applied exactly once, unless it is cancelled or rejected. In the end, home has nothing left. */
+/** A follow-up is applied exactly once, unless it is cancelled, or rejected without a dead letter. `onPerformFailed` counts like `run`. In the end, home has nothing left. */
 export const appliedOnce = followUpRule(({ sent, unfinished }, violated) => {
   for (const what of unfinished) violated(what)
   for (const { task, runs, cancelledBy } of sent.values()) {
     if (runs.length > 1) violated(`${task.label} was applied ${runs.length} times`)
-    if (runs.length === 0 && cancelledBy === null && task.rejects !== true) violated(`${task.label} was sent, and never applied`)
+    if (runs.length === 0 && cancelledBy === null && !endsRejected(task)) violated(`${task.label} was sent, and never applied`)
   }
 })
 
 /** A follow-up is not applied after a command has cancelled or replaced it. A started `perform` cannot be cancelled (see perform.ts). */
 export const staysCancelled = followUpRule(({ sent }, violated) => {
   for (const { task, runs, cancelledBy } of sent.values())
-    if (cancelledBy !== null && task.kind !== 'call' && runs.some(({ number }) => number > cancelledBy.number))
+    if (cancelledBy !== null && !hasPerform(task) && runs.some(({ number }) => number > cancelledBy.number))
       violated(`${task.label} was applied after ${cancelledBy.task?.label} had cancelled it`)
 })
 
@@ -57,11 +58,22 @@ export const sentOrder = followUpRule(({ sent, deadIds, partitionOf }, violated)
   for (const followUp of sent.values()) {
     const { task, cause } = followUp
     const [run] = followUp.runs
-    if (run === undefined || task.afterMs || task.kind === 'call' || deadIds.has(run.id)) continue
+    if (run === undefined || task.afterMs || hasPerform(task) || deadIds.has(run.id)) continue
     const route = `${partitionOf(cause.task?.key ?? '')} ${task.key}`
     const before = last.get(route)
     if (before?.runs.some(({ number }) => number > run.number)) violated(`${task.label} overtook ${before.task.label} of '${task.key}'`)
     last.set(route, followUp)
+  }
+})
+
+/** With `onDeadLetter: 'block'`, no later command of the key is applied before the redriven dead letter. */
+export const keepsPlace = followUpRule(({ runs, deadLetters }, violated) => {
+  for (const { id, key, position, command } of deadLetters) {
+    const own = runs.find((run) => run.id === id)
+    if (own === undefined || (command !== 'task.blocking' && command !== 'task.run')) continue
+    const later = runs.find((run) => run.key === key && run.position > position && run.number < own.number)
+    if (later !== undefined)
+      violated(`${later.task?.label ?? 'the schedule'} overtook ${own.task?.label}, whose dead letter blocked '${key}'`)
   }
 })
 
