@@ -203,6 +203,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'blocked-order+follow-ups': [['owner/follow-ups/placeholders.js', 'if (endedKeys.has(key))', 'if (false)']],
   // Bug: `onPerformFailed` runs one attempt early.
   'call-failed+follow-ups': [['owner/follow-ups/performs.js', 'attempts >= limits.attempts', 'attempts + 1 >= limits.attempts']],
+  // Bug: a call that an operator gives up becomes a dead letter, although its command has `onPerformFailed`.
+  'call-failed/operator+follow-ups': [['owner/follow-ups/inspect.js', 'loaded.endAttempts(', 'loaded.fail(']],
   // Bug: the delay of `retryLater` is limited to `retryMaxMs`.
   'call-retry+follow-ups': [['owner/follow-ups/performs.js', 'Math.min(ms, askedDelayMsMax)', 'Math.min(ms, 500)']],
   // Bug: a call is retried after `giveUp`.
@@ -221,6 +223,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'sent/confirmation#partitions+follow-ups': [
     ['owner/follow-ups/cross-partition.js', 'return confirmation.promise;', 'confirmation.resolve();'],
   ],
+  // Bug: a cancel from another partition removes nothing.
+  'cancelled/routed#partitions+follow-ups': [['app/cancel-command.js', '{ cancel: [input] }', '{ cancel: [] }']],
   // Bug: a live result counts as current from the end of its load, so a write during the load goes unnoticed.
   'fresh/late-load+live': [['owner/live/live-results.js', 'return { version, reads:', 'return { version: this.version, reads:']],
   // Bug: an edge keeps a result after its last watcher has left, and sends that result to the next watcher.

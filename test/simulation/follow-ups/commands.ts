@@ -48,8 +48,11 @@ export const taskCommands =
     const tables = { effect: table<{ run: number }>(steps, 'effect') }
     const fail = ({ label, fails = 0 }: Task): void => failFirstAttempts(label, fails)
     const rejects = (task: Task, { id }: HandlerContext): boolean => endsRejected(task) || (task.rejects === true && !wasDeadLetter(id))
-    const accepted = ({ send = [], cancel }: Task, run: number): ReturnType<typeof accept<number>> =>
-      accept(run, { send: send.map((task) => followUp(byKind[task.kind], task, { afterMs: task.afterMs, name: task.name })), cancel })
+    const accepted = ({ send = [], cancel = [], routedCancel }: Task, run: number): ReturnType<typeof accept<number>> =>
+      accept(run, {
+        send: send.map((task) => followUp(byKind[task.kind], task, { afterMs: task.afterMs, name: task.name })),
+        cancel: routedCancel ? [routedCancel] : cancel,
+      })
     const withTables = (context: HandlerContext & { input: Task; tables: { effect: { insert(row: { run: number }): void } } }) => {
       const task = context.input
       if (rejects(task, context)) return reject('unwanted')

@@ -34,7 +34,7 @@ export class FollowUps {
   readonly extension: AppExtension
   readonly #context: () => SimulationContext
   readonly #service = new Service({ readClock: () => this.#readClock(), hasCommittedCause: (label) => this.#hasCommittedCause(label) })
-  readonly #operator: OperatorRecord = { deadLetters: [] }
+  readonly #operator: OperatorRecord = { deadLetters: [], retriedIds: new Set(), givenUpIds: new Set() }
   readonly #runs: HandlerRun[] = []
   readonly #clock: number[] = []
   /** The labels of follow-ups whose cause is known to have committed, even if a failover has lost it since. */
@@ -75,7 +75,7 @@ export class FollowUps {
     const clockIndex = this.#readClock()
     const number = this.#runs.length
     world.log(`${currentProcess().name} runs ${task?.label ?? 'the schedule'} as ${id} at ${Date.now()}: run ${number}`)
-    const usesNames = task?.cancel !== undefined || task?.send?.some(({ name }) => name !== undefined) === true
+    const usesNames = (task?.cancel ?? task?.followsCancelOf) !== undefined || task?.send?.some(({ name }) => name !== undefined) === true
     const started = new Set(usesNames && currentProcess().alive ? this.#startedLabels() : [])
     this.#runs.push({ number, task, id, key, position, dueAt, performed, error, clockIndex, started })
     return number

@@ -2,6 +2,7 @@
  * The follow-up workload. A task is the input of one command. It says what that command sends and cancels, and how
  * often it fails. A caller sends a tree of tasks, so the rules know everything that must follow from each commit.
  */
+import type { RoutedCancel } from '../../../dist/index.js'
 import type { Random } from '../../../dist/std/random.js'
 import { keys as counterKeys } from '../app.ts'
 
@@ -28,6 +29,10 @@ export interface Task {
   /** If the command has `onRejected: 'dead-letter'`, the handler rejects only until the operator has seen the dead letter. */
   readonly rejects?: boolean
   readonly cancel?: readonly string[]
+  /** Takes the place of `cancel`. Such a cancel is not strict, so the rules count it only from the task that follows it. */
+  readonly routedCancel?: RoutedCancel
+  /** The name in the routed cancel that was sent just before this task, to the same key. */
+  readonly followsCancelOf?: string
   readonly send?: readonly Task[]
 }
 
@@ -142,11 +147,19 @@ export const submissionsOf = (id: string, random: Random): Submission[] =>
  * Adapts a tree of tasks to an app with partitions, in which the key of a task selects its partition. The tree gets a
  * few keys at random, so that all partitions get work. A named follow-up must stay in the partition of its sender, and
  * a name counts only there. So the tasks that use names get the key of their sender, and each name includes that key.
+ * Some rivals keep their own key instead, and cancel with a routing value.
  */
 export function spreadOverPartitions(root: Task, random: Random): Task {
   const spread = new Map(keys.map((key) => [key, `${random.pick(counterKeys)}/task`]))
   const adapt = (task: Task, senderKey?: string): Task => {
-    const usesNames = task.name !== undefined || task.cancel !== undefined || task.label.endsWith('.rival')
+    const isRival = task.label.endsWith('.rival')
+    if (isRival && task.cancel !== undefined && senderKey !== undefined && random.chance(0.5)) {
+      const { cancel, ...rival } = task
+      const name = `${senderKey}:${cancel[0]}`
+      const next: Task = { label: `${task.label}.next`, kind: random.pick(publicKinds), key: senderKey, followsCancelOf: name }
+      return { ...rival, key: spread.get(task.key) as string, routedCancel: { name, routingValue: senderKey }, send: [next] }
+    }
+    const usesNames = task.name !== undefined || task.cancel !== undefined || isRival
     const key = (usesNames ? senderKey : undefined) ?? (spread.get(task.key) as string)
     return {
       ...task,

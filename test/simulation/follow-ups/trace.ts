@@ -71,6 +71,9 @@ export interface FollowUpTrace {
   readonly deadIds: ReadonlySet<string>
   /** The dead letters that the operator has seen, and that no failover has lost. Each has the id that its handler gets. */
   readonly deadLetters: readonly SeenDeadLetter[]
+  /** The ids of the follow-ups for which the operator has asked for a retry, or has asked to give up. */
+  readonly retriedIds: ReadonlySet<string>
+  readonly givenUpIds: ReadonlySet<string>
   /** The ids of the follow-ups whose rows were written by commits that a failover has lost. */
   readonly lostIds: ReadonlySet<string>
   /** Describes everything that is still unfinished long after the last fault. */
@@ -91,6 +94,7 @@ export function sentBy(runs: readonly HandlerRun[]): Map<string, SentTask> {
       if (named !== undefined) named.cancelledBy ??= cause
     }
     for (const name of cause.task?.cancel ?? []) cancel(name)
+    if (cause.task?.followsCancelOf !== undefined) cancel(cause.task.followsCancelOf)
     for (const task of cause.task?.send ?? []) {
       const followUp = { task, cause, runs: runsByLabel.get(task.label) ?? [], cancelledBy: null }
       sent.set(task.label, followUp)

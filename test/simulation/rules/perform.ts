@@ -50,15 +50,15 @@ export const realResult = followUpRule(({ runs, calls }, violated) => {
 const isReceiptFor = (call: ServiceCall | undefined, label: string, result: unknown): boolean =>
   call?.task.label === label && call.receipt !== null && call.receipt === result
 
-/** `onPerformFailed` runs only after the last attempt has failed or has given up. It runs in place of the dead letter. */
-export const fallsBackLast = followUpRule(({ runs, calls, deadLetters }, violated) => {
+/** `onPerformFailed` runs only after the last attempt has failed, or after `perform` or the operator has given up. It replaces the dead letter. */
+export const fallsBackLast = followUpRule(({ runs, calls, deadLetters, givenUpIds }, violated) => {
   for (const { task, id, error, clockIndex } of runs) {
     if (error === undefined) continue
     const isLast = ({ attempt, failure }: ServiceCall): boolean =>
       attempt === error.attempts &&
       failure !== null &&
       failure.clockIndex <= clockIndex &&
-      (attempt === callAttempts || failure.next === 'never')
+      (attempt === callAttempts || failure.next === 'never' || givenUpIds.has(id))
     if (!calls.some((call) => call.id === id && isLast(call)))
       violated(`onPerformFailed ran for ${task?.label}, and attempt ${error.attempts} had not failed as the last one`)
   }
@@ -67,13 +67,15 @@ export const fallsBackLast = followUpRule(({ runs, calls, deadLetters }, violate
 })
 
 /**
- * A further attempt follows only a failed attempt: never after `giveUp`, and not before the time of `retryLater`. A crash
- * may lose the end of a call, so it is enough that one call of the previous attempt allows the retry.
+ * A further attempt follows only a failed attempt: never after `giveUp`, and before the time of `retryLater` only at the
+ * operator's request. A crash may lose the end of a call, so it is enough that one call of the previous attempt allows it.
  */
-export const retriesAsAsked = followUpRule(({ calls, clock }, violated) => {
-  for (const { task, attempt, earlier, clockIndex } of calls) {
+export const retriesAsAsked = followUpRule(({ calls, clock, retriedIds }, violated) => {
+  for (const { task, id, attempt, earlier, clockIndex } of calls) {
     const allowsRetry = ({ failure }: ServiceCall): boolean =>
-      failure !== null && failure.next !== 'never' && (failure.next ?? 0) <= latestOf(clock.slice(failure.clockIndex, clockIndex + 1))
+      failure !== null &&
+      failure.next !== 'never' &&
+      (failure.next === null || retriedIds.has(id) || failure.next <= latestOf(clock.slice(failure.clockIndex, clockIndex + 1)))
     if (attempt > 1 && !earlier.some((call) => call.attempt === attempt - 1 && allowsRetry(call)))
       violated(`attempt ${attempt} of ${task.label} started, and the previous attempt did not allow that then`)
   }
