@@ -217,6 +217,11 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'call-concurrency/tenant+follow-ups': [['owner/follow-ups/performs.js', '> (plannedByTenant.get(tenant) ?? 0)', '> 0']],
   // Bug: the interval between two calls does not make up for the tolerance of the rate limit.
   'call-rate+follow-ups': [['owner/follow-ups/call-limiter.js', '1_000 + toleranceMs', '1_000']],
+  // Bug: calls that wait until their cause is visible do not count toward the rate, and then reach the service together.
+  'call-rate/held@home-and-server+follow-ups': [
+    ['owner/follow-ups/call-limiter.js', ' - this.#beforeTurn.size)', ')'],
+    ['owner/follow-ups/call-limiter.js', 'if (waitMs > 0)', 'if (false)'],
+  ],
   // Bug: a partition ignores the mark of the follow-ups that it has received, and so stores a repeated page again.
   'sent/mark#partitions+follow-ups': [['owner/follow-ups/cross-partition.js', '!isAfterMark(row, received[from])', 'false']],
   // Bug: a partition confirms a page of follow-ups before it has committed the page.
@@ -265,6 +270,7 @@ const extraOptions: Readonly<Record<string, readonly string[]>> = {
   'fresh/finished@home-and-server': ['--faults', 'slowCommits'],
   'loss-report@home-and-server': ['--faults', 'failover'],
   'call-after-commit/shown@two-servers+follow-ups': ['--faults', 'trap,slowCommits'],
+  'call-rate/held@home-and-server+follow-ups': ['--faults', 'slowCommits,interruptBatch'],
   'call-repeated+follow-ups': ['--faults', 'restart,upgrade,drain'],
   'schedule@two-files+follow-ups': ['--faults', 'killOwner'],
   'sent/mark#partitions+follow-ups': ['--faults', 'slowCommits,killOwner,killAgent'],

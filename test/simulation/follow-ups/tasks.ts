@@ -4,7 +4,7 @@
  */
 import type { RoutedCancel } from '../../../dist/index.js'
 import type { Random } from '../../../dist/std/random.js'
-import { keys as counterKeys } from '../app.ts'
+import { failures, keys as counterKeys } from '../app.ts'
 
 /** The commands that callers can send: with `run`, with `decide`, and with tables. */
 const publicKinds = ['run', 'decide', 'table'] as const
@@ -52,7 +52,9 @@ const delayMs = (random: Random): number => 1 + random.int(random.pick([20, 300,
 
 /** Returns a task that sends nothing. The larger numbers of failures turn the task into a dead letter. */
 function leaf(label: string, random: Random, kinds: readonly Task['kind'][] = [...publicKinds, ...callKinds]): Task {
-  const kind = random.pick(kinds)
+  const picked = random.pick(kinds)
+  // A history in which commands must not fail must have no blocked keys either.
+  const kind = picked === 'blocking' && failures.max === 0 ? 'call' : picked
   return {
     label,
     kind,
