@@ -31,7 +31,7 @@ export interface Step {
   /** Identifies the step in a request for its story. Present once the step has become a command. */
   readonly ref?: string | undefined
   readonly key?: string | undefined
-  /** The code of the rejection or of the last failure, and its text, cut to 500 characters. A committed step has a code if `onPerformFailed` has run in place of `run`. */
+  /** The code of the rejection or of the last failure, and its text, cut to 500 characters. A committed step has a code if `onPerformFailed` has run in place of `run`, under this owner. */
   readonly code?: string | undefined
   readonly message?: string | undefined
   /** The number of failed attempts of a failing step, and the time of the next attempt. */

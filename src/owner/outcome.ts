@@ -65,7 +65,7 @@ export function cancelledOutcome(entry: Entry): StoredOutcome {
   return outcome
 }
 
-/** A handler may reject with the same code, so an outcome that was read from home never counts as cancelled. */
+/** A handler may reject with the same code, so only the outcomes of this owner's batches can be told apart. */
 export const isCancelledOutcome = (outcome: StoredOutcome): boolean => cancelledOutcomes.has(outcome)
 
 /**

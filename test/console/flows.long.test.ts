@@ -75,7 +75,7 @@ test.skipIf(missing !== null)(
     await auction.app.stop()
     const restarted = await openTab(browser, await signInLink(await startAuction(auction.dataDir)))
     await restarted.visit('commands?ref=lot.bid/default/bid-1')
-    await restarted.page.getByText('Steps may be missing').waitFor()
+    await restarted.page.getByText('their failures may be missing').waitFor()
     await restarted.page.getByText('A later step is failing').waitFor()
     expect(faults).toEqual([])
   },

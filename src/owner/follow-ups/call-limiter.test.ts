@@ -55,6 +55,10 @@ test('a call that is repeated waits for another turn', () => {
   expect([0, 0, 160].map((now) => limiter.takeTurn(call, now))).toEqual([0, 160, 0])
 })
 
+test('every call that may start gets its turn, at any rate', () => {
+  for (let calls = 1; calls < 700; calls++) startTimes(calls, [Date.UTC(2030, 0), 1_000, 7, 50])
+})
+
 test('a clock that is set back does not stop the calls', () => {
   expect(startTimes(1, [3_600_000, -3_600_000, 1_050])).toEqual([3_600_000, 1_050])
 })

@@ -11,6 +11,8 @@ import type { PerformLimits } from '../../app/perform.ts'
 
 /** Calls start with commits, so they may catch up on this much lost time, in milliseconds. */
 const toleranceMs = 50
+/** `free` divides by the interval and `takeTurn` adds it up, and the two must agree. */
+const roundingErrorMs = 0.1
 
 interface Call {
   readonly tenant: string
@@ -56,7 +58,7 @@ export class CallLimiter {
   /** Returns 0 if the call has got its turn. Otherwise returns how long to wait before trying again, in milliseconds. */
   takeTurn(call: Call, now: number): number {
     const waitMs = this.#msUntilTurn(now)
-    if (waitMs > 0) return Math.ceil(waitMs)
+    if (waitMs > roundingErrorMs) return Math.ceil(waitMs)
     this.#beforeTurn.delete(call)
     this.#nextStartAt = Math.max(this.#nextStartAt, now - toleranceMs) + this.#intervalMs
     return 0

@@ -186,7 +186,13 @@ export class FollowUpInspection {
     return this.#changeFailing(ref, (row) => {
       const skippedMs = Math.max(0, row.due - now())
       const progress = { ...row.progress, retriedMs: Math.max(0, row.progress.retriedMs - skippedMs) }
-      loaded.replace({ row: { ...row, due: row.due - skippedMs, progress }, checked: null, isRenumbered: false })
+      // The two queues of a lane take turns, so the call starts sooner from the shorter one.
+      const { immediate, timed } = loaded.lane(row.lane)
+      loaded.replace({
+        row: { ...row, due: timed.size > immediate.size + 1 ? 0 : row.due - skippedMs, progress },
+        checked: null,
+        isRenumbered: false,
+      })
     })
   }
 

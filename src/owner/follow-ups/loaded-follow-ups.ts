@@ -94,8 +94,8 @@ export class LoadedFollowUps {
   }
 
   /** Drops the queued follow-ups, so that all rows in home are read again, in their order. */
-  rewind(): void {
-    for (const queue of this.queues) {
+  rewind(queues = this.queues): void {
+    for (const queue of queues) {
       for (const { row } of [...queue.values()]) this.forget(row.number)
       queue.rewind()
     }

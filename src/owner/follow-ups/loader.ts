@@ -76,12 +76,15 @@ export class FollowUpLoader {
     const isNew = ({ number }: StoredFollowUp): boolean => loaded.stageOf(number) === undefined
     const reads = loaded.queues
       .filter((queue) => queue.needsRead(now))
-      .map(async (queue) => this.#load(await queue.read(home.followUps, now, isNew)))
-    const failed = (await Promise.allSettled(reads)).find((read) => read.status === 'rejected')
-    if (failed === undefined) return
-    // A queue may have read past rows that could not be loaded.
-    loaded.rewind()
-    throw failed.reason
+      .map(async (queue) => {
+        const page = await queue.read(home.followUps, now, isNew)
+        await this.#load(page).catch((error: unknown) => {
+          // The queue has read past the rows of the page.
+          loaded.rewind([queue])
+          throw error
+        })
+      })
+    for (const read of await Promise.allSettled(reads)) if (read.status === 'rejected') throw read.reason
   }
 
   async #load(page: readonly StoredFollowUp[]): Promise<void> {

@@ -128,10 +128,10 @@ describe('the limits of perform', () => {
     await expect.poll(() => tenants.slice(3)).toEqual(['large', 'large', 'small'])
   })
 
-  test("an operator's retry does not wait behind the backlog of its tenant", async () => {
+  test.each([0, 1])("an operator's retry does not wait behind the backlog of its tenant (delay: %i)", async (afterMs) => {
     const script = await ScriptApp.start('sqlite', { performOptions: { rate: { calls: 1, seconds: 1 } } })
     script.perform = ({ input, attempt }) => (input.tag === 'failing' && attempt === 1 ? retryLater('busy', { afterMs: day }) : null)
-    await script.submit({ tag: 'many', send: [call('failing')], many: { count: 50, to: 'performing' } })
+    await script.submit({ tag: 'many', send: [call('failing')], many: { count: 50, to: 'performing', afterMs } })
     await script.clock.advance(1)
     await script.app.followUps.retry({ number: (await script.app.followUps.list()).followUps[0]?.number as number })
     expect(await script.tagsAfter(3_000)).toContain('failing')

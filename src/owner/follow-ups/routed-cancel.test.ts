@@ -2,7 +2,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import { commandFor } from '../../../test/support/commands.ts'
 import { cancelCommand } from '../../app/cancel-command.ts'
 import { partitionOfValue } from '../../app/routing.ts'
-import { accept } from '../../index.ts'
+import { accept, followUp } from '../../index.ts'
 import { accountIn } from '../../partitions/test-support/bank.ts'
 import { holdMs, seats } from '../../partitions/test-support/seats.ts'
 import { createTestApp } from '../../testing/test-app.ts'
@@ -57,6 +57,18 @@ describe('a cancel with a routing value', () => {
 
   it('is part of the commit if the value is that of the sender', () => {
     expect(sendsWith(cancelOf(buyer))).toMatchObject({ cancel: [`hold:${buyer}`], followUps: [] })
+  })
+
+  it('does not remove a follow-up that its sender sends under the same name', () => {
+    const { app, hold } = seats(null)
+    const { commands, options: limits } = app.definition
+    const context = { commands, limits, partition: { index: 0, count: 2, generation: 1 }, now: 0, bytesMax: 1e6, beforeValidation() {} }
+    const decision = accept(null, {
+      cancel: [{ name: 'turn', routingValue: neighbour }],
+      send: [followUp(hold, { seat: buyer }, { name: 'turn' })],
+    })
+    const sends = sendsOf(commandFor(1, { command: 'pay', key: buyer }).entry, decision, context)
+    expect(sends).toMatchObject({ cancel: ['turn'], followUps: [{ row: { command: 'hold' } }] })
   })
 
   it('has a key that no command of the app blocks, and an id among those of the other follow-ups', () => {

@@ -80,16 +80,19 @@ export function sendsOf(entry: Entry, { send = [], cancel = [], routedCancels = 
   const followUps: NewFollowUp[] = []
   const validations: Promise<unknown>[] = []
   const cancelHere = [...cancel]
+  const sentNames = new Set(routedCancels.length === 0 ? [] : (send as readonly FollowUp[]).map((each) => each?.name))
   for (const [index, given] of routedCancels.entries()) {
     if (bytes > context.bytesMax) break
     const routingValue = routingValueOfCancel(given, invalid)
     const { name } = given
     bytes += nameBytesOf(name, 'cancels', invalid)
-    if (context.partition === undefined || hasRoutingValue(entry, partitionBy, routingValue)) {
+    const lane = outgoingLaneOf(routingValue, context.partition) ?? applyLane
+    // A queued cancel would remove the follow-up that this command sends under the same name.
+    const isReplaced = lane === applyLane && sentNames.has(name)
+    if (context.partition === undefined || isReplaced || hasRoutingValue(entry, partitionBy, routingValue)) {
       cancelHere.push(name)
       continue
     }
-    const lane = outgoingLaneOf(routingValue, context.partition) ?? applyLane
     const [id, input] = [`${idPrefix}.${send.length + index}`, JSON.stringify({ name, routingValue })]
     const row = { lane, due: 0, command: cancelCommand.name, tenant, id, caller, input, traceparent, cause, dueAt: now, links: 0 }
     bytes += overheadBytes + Buffer.byteLength(routingValue) + callerBytes

@@ -39,7 +39,7 @@ export async function scanHome(dependencies: StepDependencies, { ref, position, 
     steps.push({ ...step, message: shortened(letter.message), ...placeInFlow(letter.followUp?.cause) })
   }
   for (const rejection of recorder.rejections.all.filter((each) => each.tenant === tenant))
-    steps.push({ ...stepOfOutcome(rejection, new Set()), ...placeInFlow(rejection.cause) })
+    steps.push({ ...stepOfOutcome(rejection, new Set()), state: 'rejected', ...placeInFlow(rejection.cause) })
   return steps
 }
 

@@ -42,7 +42,8 @@ export function stepOfWaiting(entry: Entry, backlog: Pick<Backlog, 'retryAtOf'>,
 export function stepOfOutcome(summary: CommandSummary, deadLetters: Pick<ReadonlySet<number>, 'has'>): FoundStep {
   const { command, id, ref, position, status, at, code } = summary
   const failed = deadLetters.has(position) ? 'dead' : 'dropped'
-  const state = status === 'failed' ? failed : status
+  // A stored outcome does not show whether the code came from a handler. A cancel is the usual cause.
+  const state = status === 'failed' ? failed : status === 'rejected' && code === 'cancelled' ? code : status
   return { command, id, ref, position, at, state, code: code ?? undefined }
 }
 

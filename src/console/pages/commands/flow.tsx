@@ -66,7 +66,7 @@ export function FlowCard({ flow }: { readonly flow: Flow | undefined }) {
           {steps.length < totalOf(flow) && `Showing ${steps.length} of ${formatCount(totalOf(flow))} steps, including the most urgent. `}
           {missingPartitions.length > 0 && `These partitions do not respond: ${missingPartitions.join(', ')}. `}
           {!isComplete &&
-            'Steps may be missing, including failed steps. Only a recent flow of limited size is known completely, and only until a restart.'}
+            'Steps and their failures may be missing. Only a recent flow of limited size is known completely, and only until a restart.'}
         </p>
       )}
       <ol class="flow">
