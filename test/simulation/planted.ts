@@ -194,7 +194,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a call starts with the commit that cancels its follow-up.
   'call-cancelled+follow-ups': [['owner/follow-ups/performs.js', 'if (!plan.removes(item.row))', 'if (true)']],
   // Bug: `run` gets the result of another follow-up's call.
-  'call-result+follow-ups': [['owner/follow-ups/performs.js', 'performed: end.result', 'performed: (state.result ??= end.result)']],
+  'call-result+follow-ups': [['owner/follow-ups/performs.js', 'performed: end.result', 'performed: (limiter.result ??= end.result)']],
   // Bug: a rejected follow-up is dropped, although its command asks for a dead letter.
   'sent/rejected+follow-ups': [['owner/batch/attempt-state.js', 'if (unwanted !== null)', 'if (false)']],
   // Bug: the rows that are skipped for a tenant are read again without the first one.
@@ -220,7 +220,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: calls that wait until their cause is visible do not count toward the rate, and then reach the service together.
   'call-rate/held@home-and-server+follow-ups': [
     ['owner/follow-ups/call-limiter.js', ' - this.#beforeTurn.size)', ')'],
-    ['owner/follow-ups/call-limiter.js', 'if (waitMs > 0)', 'if (false)'],
+    ['owner/follow-ups/call-limiter.js', 'if (waitMs > roundingErrorMs)', 'if (false)'],
   ],
   // Bug: a partition ignores the mark of the follow-ups that it has received, and so stores a repeated page again.
   'sent/mark#partitions+follow-ups': [['owner/follow-ups/cross-partition.js', '!isAfterMark(row, received[from])', 'false']],
