@@ -38,8 +38,8 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   kysely: { parts: [], packages: ['kysely'] },
   prisma: { parts: [], packages: [] },
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
-  // The testing entry point runs a whole app, so it may load every part.
-  testing: { parts, packages: [] },
+  // The testing entry point runs a whole app, so it may load every part. An app needs croner, because `nextCronTime` is synchronous.
+  testing: { parts, packages: ['croner'] },
   'testing/servers': { parts: [], packages: [] },
   client: { parts: [], packages: [] },
   server: { parts: [], packages: ['fastify', 'fastify-plugin', 'prom-client'] },

@@ -17,7 +17,7 @@ import { checkQueueName, queueClosed } from '../contract.ts'
 import type { PublishOptions } from '../message.ts'
 import type { ScheduleRule } from './schedule-contract.ts'
 import { startRule, dueRule } from './schedule-record.ts'
-import { endedMessage, type ScheduleTimes, scheduleTimes } from './schedule-times.ts'
+import type { ScheduleTimes } from './schedule-times.ts'
 
 export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'headers'> {
   readonly topic: string
@@ -76,6 +76,9 @@ export class Schedules {
       checkQueueName('schedule', name)
       checkNames(`The schedule '${name}'`, schedule, ['topic', 'cron', 'timezone', 'message', 'key', 'priority', 'headers'])
       const definition = { ...schedule }
+      // Import lazily, so that a queue without schedules does not load croner.
+      const { endedMessage, scheduleTimes } = await import('./schedule-times.ts')
+      this.#lifetime.throwIfClosed()
       const times = scheduleTimes(name, definition.cron, definition.timezone)
       const now = Date.now()
       if (times.after(now) === null)
