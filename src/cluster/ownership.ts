@@ -251,10 +251,10 @@ export class OwnershipController {
     // had already become the owner.
     const namedSuccessor = ownership.successor === name ? null : ownership.successor
     // No call of `perform` is held back or cut for a successor that has left. Without calls, the handover clears its name.
-    const isInVain =
+    const ignoresNamedSuccessor =
       this.owner?.performs.isRunning &&
       !nodes.some((node) => node.name === namedSuccessor && canSucceed(node, this.heartbeats.failureDetector))
-    const next = (isInVain ? null : namedSuccessor) ?? (isDraining ? this.successor : null)
+    const next = (ignoresNamedSuccessor ? null : namedSuccessor) ?? (isDraining ? this.successor : null)
     if (next === null && !this.#isLeaving) return this.owner?.performs.resume()
     // The next owner would repeat the running calls of `perform`. Until they have ended, this node goes on applying commands.
     if (this.owner?.performs.windDown() !== false && next !== null) this.#startTransition(() => this.#handOver(next))

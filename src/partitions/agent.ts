@@ -294,7 +294,10 @@ export class Agent implements RunningApp {
     return this.operations.status()
   }
 
-  /** Lets the other nodes take this node's partitions, for up to half of `stopTimeoutMs`. Then stops the remaining ones. All of them wind down their calls of `perform` from the start. */
+  /**
+   * Lets the other nodes take this node's partitions, for up to half of `stopTimeoutMs`. Then stops the remaining
+   * partitions. From the beginning, no partition starts a further call of `perform`.
+   */
   stop(): Promise<void> {
     return this.#lifetime.close(async () => {
       const { definition } = this.#options

@@ -12,7 +12,10 @@ export type ToPerformer =
 
 export type FromPerformer =
   | { readonly kind: 'heartbeat' }
-  /** `wasBlocked` is true if the event loop was blocked for much of the call's timeout, by this call or by another one. If `overruns` is true, 'returned' follows. */
+  /**
+   * `wasBlocked` is true if the event loop was blocked for much of the call's timeout, by this call or by another one.
+   * `overruns` is true if the call's code is still running. The message 'returned' then reports its end.
+   */
   | { readonly kind: 'end'; readonly number: number; readonly end: PerformEnd; readonly wasBlocked: boolean; readonly overruns: boolean }
   | { readonly kind: 'returned'; readonly number: number }
   | { readonly kind: 'query'; readonly call: number; readonly number: number; readonly message: QueryMessage }

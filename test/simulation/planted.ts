@@ -200,7 +200,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: the rows that are skipped for a tenant are read again without the first one.
   'sent/skipped+follow-ups': [['owner/follow-ups/fair-due-queue.js', 'number: place.number - 1 }', 'number: place.number }']],
   // Bug: the later commands of a blocked key do not wait behind the placeholder of a redriven follow-up.
-  'blocked-order+follow-ups': [['owner/follow-ups/placeholders.js', 'if (endedKeys.has(key))', 'if (false)']],
+  'blocked-order+follow-ups': [['owner/follow-ups/placeholders.js', 'if (unreadyKeys.has(key))', 'if (false)']],
   // Bug: `onPerformFailed` runs one attempt early.
   'call-failed+follow-ups': [['owner/follow-ups/performs.js', 'attempts >= limits.attempts', 'attempts + 1 >= limits.attempts']],
   // Bug: a call that an operator gives up becomes a dead letter, although its command has `onPerformFailed`.

@@ -1,9 +1,9 @@
 /**
  * Keeps the order of a key when a follow-up without a result of `perform` has blocked that key, and is redriven.
  *
- * The new calls can take any time. So the redrive makes its row due, and also parks its
- * command at the old position, as a *placeholder*. The key's later commands wait behind the placeholder. When the row is
- * ready to be applied, it does not become a command. It loses its due time, and the placeholder takes its result.
+ * The new calls can take any time. So the redrive makes the follow-up's row due, and also parks its command at the old
+ * position, as a *placeholder*. The key's later commands wait behind the placeholder. When the row is ready to be
+ * applied, it does not become a command. It loses its due time, and the placeholder takes its result.
  *
  * An owner of 0.4.0 turns a placeholder into a dead letter, and applies the row like any other. So a placeholder may
  * lack its row, and a row may lack its placeholder.
@@ -45,17 +45,17 @@ export class Placeholders {
   /** Returns the parked commands that can be applied now, with the results of their rows. `parked` must be in order of position. */
   async resolve(parked: readonly Entry[]): Promise<Entry[]> {
     const resolved: Entry[] = []
-    const [begunKeys, endedKeys] = [new Set<string>(), new Set<string>()]
+    const unreadyKeys = new Set<string>()
     for (const entry of parked) {
       const { key } = entry
-      if (endedKeys.has(key)) continue
+      if (unreadyKeys.has(key)) continue
       const ready = entry.placeholderOf === undefined ? entry : await this.#fill(entry, entry.placeholderOf)
-      if (ready === null) endedKeys.add(key)
+      if (ready === null) unreadyKeys.add(key)
       else resolved.push(ready)
-      if (ready !== null) begunKeys.add(key)
     }
-    for (const key of begunKeys) this.waitingKeys.delete(key)
-    for (const key of endedKeys.difference(begunKeys)) {
+    const runningKeys = new Set(resolved.map(({ key }) => key))
+    for (const key of runningKeys) this.waitingKeys.delete(key)
+    for (const key of unreadyKeys.difference(runningKeys)) {
       this.waitingKeys.add(key)
       this.#dependencies.backlog.pauseKey(key)
     }

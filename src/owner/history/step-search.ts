@@ -4,7 +4,7 @@
  */
 import { partsOfId } from '../../home/history-search.ts'
 import { byUrgency, type FoundStep, type FoundSteps, type StepSearch } from '../../link/flow-contract.ts'
-import { scopedId } from '../outcome.ts'
+import { scopedIdOf } from '../follow-ups/entry.ts'
 import type { StepRecord } from './step-log.ts'
 import { scanHome } from './step-scan.ts'
 import { type StepDependencies, stepOfRow, stepOfWaiting, stepsOfOutcomes } from './stored-steps.ts'
@@ -44,7 +44,7 @@ const areSendsKnown = ({ home, recorder }: StepDependencies, position: number): 
 async function loggedSteps(dependencies: StepDependencies, { ref, at: startedAt, root, limit }: StepSearch): Promise<FoundStep[]> {
   const { recorder, loaded } = dependencies
   const { tenant } = partsOfId(ref)
-  const refOf = ({ command, number, id }: StepRecord): string => scopedId(command, `${tenant} ${number}`, id)
+  const refOf = ({ command, number, id }: StepRecord): string => scopedIdOf({ command, tenant, number, id })
   const before = recorder.steps.ofFlow(root)
   const open = ['troubled', 'stored', 'outgoing'].flatMap((state) => [...before.values()].filter((record) => record.state === state))
   // One step more than the limit shows that the flow is cut.
