@@ -325,13 +325,6 @@ export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' 
    * is not stored and never will be.
    */
   beginDecision?(gid: string): Promise<(participants: readonly string[]) => Promise<void>>
-  /**
-   * True if `beginDecision` registers the gid's coordinator in the log. For a gid that has neither a decision nor a
-   * registered coordinator, `decision` and `decideAbort` then throw 'decision-log-differs'.
-   */
-  readonly registersCoordinators?: boolean | undefined
-  /** Deletes the registrations of a closed coordinator, whose branches have all ended. `isOwn` recognises its gids. */
-  unregister?(isOwn: (gid: string) => boolean): Promise<void>
 }
 
 export interface ServerConnectionLimit {

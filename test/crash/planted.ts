@@ -77,7 +77,7 @@ export const crashFaults = {
   'recovery treats undecided transactions as committed': [
     [
       'transaction/coordinator/recovery.js',
-      'return this.#tryCall(log.name, pass, () => log.decideAbort(gid, names));',
+      'return this.#tryCall(log.name, pass, () => decideAbort(log, gid, names));',
       "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
     ],
   ],

@@ -397,7 +397,7 @@ export const errorTable = Object.freeze({
     500,
     false,
     'The decision log is not the log that the transaction used',
-    "Use the etcd cluster and prefix of the transaction's coordinator. If that log is lost, resolve the transaction manually, and restart the coordinator.",
+    "Use the URL, path and prefix that the transaction's coordinator used. If that log is lost, resolve the transaction manually, and restart the coordinator.",
   ),
   'decision-log-full': entry(
     503,

@@ -27,6 +27,8 @@ export class Branches {
   readonly #deployment: Deployment
   readonly #start: BranchStart
   readonly #allowed: ReadonlySet<string>
+  /** Returns what the branch in the named database waits for before it begins, or null. */
+  readonly #beforeBegin: (name: string) => Promise<void> | null
   readonly #beginning = new Map<string, Promise<Branch>>()
   readonly #failedToBegin = new Set<string>()
   readonly #begun = new Map<string, Branch>()
@@ -46,7 +48,8 @@ export class Branches {
    */
   #savepointScope: { readonly isOwn: () => boolean; outsideStatementIn: string | null } | null = null
 
-  constructor(deployment: Deployment, start: BranchStart, allowed: readonly string[]) {
+  constructor(deployment: Deployment, start: BranchStart, allowed: readonly string[], beforeBegin: (name: string) => Promise<void> | null) {
+    this.#beforeBegin = beforeBegin
     this.#deployment = deployment
     this.#start = start
     this.#allowed = new Set(allowed)
@@ -114,6 +117,8 @@ export class Branches {
     const existing = this.#beginning.get(name)
     if (existing !== undefined) return existing
     const begin = async (): Promise<Branch> => {
+      const before = this.#beforeBegin(name)
+      if (before !== null) await before
       const branch = await this.#deployment.participant(name).begin({ ...this.#start, onClientCall: () => this.#recordIfOutside(name) })
       this.#begun.set(name, branch)
       if (this.#lockTimeoutMs !== null) await branch.waitForRows?.(this.#lockTimeoutMs)

@@ -68,6 +68,11 @@ const all = async (tx: { database(name: string): Database }, which: readonly str
   await Promise.all(which.map((name) => take(tx.database(name))))
 }
 
+/** Stores the coordinator's registration in home, so that it meets none of the faults that a test plans afterwards. */
+const register = ({ coordinator }: World) =>
+  coordinator.transaction({}, (tx) => tx.database('stock').selectIn('t', 'id', ['x'], { lock: false }))
+const decidedGids = (decisions: Map<string, Decision>): string[] => [...decisions.keys()].filter((key) => parseGid(key) !== null)
+
 describe('a transaction', () => {
   it('commits in all of its databases, and returns what its callback returned', async () => {
     const here = await world()
@@ -290,7 +295,7 @@ describe('the commit protocol', () => {
       expect(tx.explain()).toMatchObject({ protocol: 'last-resource', commit: 'stock', prepare: ['orders', 'wallet'], waitsForDisk: 2 })
     })
     stop()
-    expect(events).toEqual(['none committed stock', 'one-phase committed stock+wallet', 'last-resource committed stock+orders+wallet'])
+    expect(events).toEqual(['none committed stock', 'one-phase committed stock+wallet', 'last-resource committed orders+wallet+stock'])
   })
 
   it('stores the decision in home, even if the transaction did not write to home', async () => {
@@ -320,7 +325,7 @@ describe('the commit protocol', () => {
     await here.coordinator.close()
     for (const store of Object.values(here.stores)) {
       expect(store.markers.size).toBe(0)
-      expect(store.decisions.size).toBe(0)
+      expect(decidedGids(store.decisions)).toEqual([])
     }
   })
 
@@ -391,6 +396,7 @@ describe('a commit whose connection is lost', () => {
 
   it('is reported as unknown while home is unavailable, and with its real result later', async () => {
     const here = await world({ settleWaitMs: 5 })
+    await register(here)
     for (const [fault, end] of [
       ['lost-after', 'committed'],
       ['lost-before', 'aborted'],
@@ -410,6 +416,7 @@ describe('a commit whose connection is lost', () => {
   it('is never reported as aborted once another process may have deleted the decision', async () => {
     const here = await world({ settleWaitMs: 5 })
     const other = await world({ graceMs: 0 }, {}, here.stores)
+    await register(here)
     const outage = Array.from({ length: 30 }, () => 'lost-before' as const)
     here.plan('stock', 'commit', 'lost-after')
     here.plan('stock', 'decideAbort', ...outage)
@@ -464,7 +471,7 @@ describe('a decision that is stored outside the databases', () => {
     expect(receipt).toMatchObject({ decided: 'written', finished: true, plan: { protocol: 'two-phase', home: 'journal' } })
     expect(values(here)).toEqual([9, 9, 9])
     await here.coordinator.close()
-    expect(journal.rows.size).toBe(0)
+    expect(decidedGids(journal.rows)).toEqual([])
   })
 
   it('rolls back all branches when decide() fails', async () => {

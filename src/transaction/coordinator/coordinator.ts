@@ -33,13 +33,14 @@ import { type Doubt, type DoubtVerdict, findDoubts, listDoubts, resolveDoubt } f
 import { doubtSource } from './inspect.ts'
 import { PhaseTwo } from './phase-two.ts'
 import { DecisionCleaner } from './decision-cleaner.ts'
-import { checkNode, type GidParts, GidSource, noHomeTag, homeTag, parseGid, registeredHomeTag } from './global-transaction-id.ts'
+import { checkNode, GidSource, noHomeTag, homeTag } from './global-transaction-id.ts'
 import { OpenTransaction, type TransactionDependencies } from './global-transaction.ts'
 import type { GlobalTransaction } from '../global-transaction-contract.ts'
 import { checkLimits, type CoordinatorLimits, coordinatorLimitTable } from './options.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { chooseHome } from './commit-protocol-planner.ts'
 import { Recovery, type RecoveryReport } from './recovery.ts'
+import { Registrations } from './registrations.ts'
 import { UnconfirmedCommits } from './unconfirmed-commits.ts'
 import { openDeployment, type Deployment } from './deployment-databases.ts'
 import { pauseUnlessAborted } from '../combine-signals.ts'
@@ -130,6 +131,8 @@ class OpenCoordinator implements AppCoordinator {
   readonly #home: string | null
   readonly #dependencies: TransactionDependencies
   readonly #recovery: Recovery
+  /** Null in an app, whose databases record which home they belong to. */
+  readonly #registrations: Registrations | null
   readonly #slots: Semaphore
   readonly #random: () => number
   /** The running and queued transactions. Each deferred promise resolves when its transaction ends. */
@@ -151,6 +154,7 @@ class OpenCoordinator implements AppCoordinator {
     const phaseTwo = new PhaseTwo({ deployment, limits, clock, random, decisionCleaner, onDatabaseRecovered: () => this.#recovery.wake() })
     const gids = new GidSource({ deployment: deployment.name, node, epoch, ...(randomInt === undefined ? {} : { randomInt }) })
     const unconfirmedCommits = new UnconfirmedCommits(phaseTwo)
+    this.#registrations = isOfApp ? null : new Registrations(deployment, gids, clock, limits.timeoutMs)
     this.#dependencies = {
       deployment,
       limits,
@@ -171,6 +175,7 @@ class OpenCoordinator implements AppCoordinator {
       phaseTwo,
       decisionCleaner,
       isRetired,
+      registrations: this.#registrations,
       live: this.#dependencies.live,
     })
     if (options.recovery ?? true) this.#recovery.start()
@@ -322,12 +327,14 @@ class OpenCoordinator implements AppCoordinator {
       onEnd()
       throw cancellation.reason
     }
-    const tagOf = home !== null && deployment.logs.get(home)?.registersCoordinators === true ? registeredHomeTag : homeTag
-    const gid = gids.next(home === null ? noHomeTag : tagOf(home))
+    const mayPrepare = home !== null && (names.length > 1 || deployment.isExternal(home))
+    const registrations = mayPrepare ? this.#registrations : null
+    const gid = home === null ? gids.next(noHomeTag) : (registrations?.nextGid(home) ?? gids.next(homeTag(home)))
     return new OpenTransaction(this.#dependencies, {
       names,
       gid,
       home,
+      register: registrations && (() => registrations.register(home as string, gid)),
       epochs,
       statementTimeoutMs,
       lockTimeoutMs,
@@ -414,19 +421,15 @@ class OpenCoordinator implements AppCoordinator {
   }
 
   async #close(): Promise<void> {
-    const { clock, gids, phaseTwo, decisionCleaner } = this.#dependencies
+    const { clock, phaseTwo, decisionCleaner } = this.#dependencies
     const deadline = new CloseDeadline(clock, this.#limits.closeTimeoutMs)
     await deadline.wait(Promise.all([this.#waitUntilIdle(), this.#lifetime.settled()]))
     for (const cancellation of [...this.#running.keys()])
       cancellation.cancel(new HeadraceError('stopping', 'The coordinator was closed before the transaction ended.'))
     await deadline.waitWithGrace(this.#waitUntilIdle())
     await deadline.wait(phaseTwo.idle())
-    const isFinished = this.#running.size === 0 && phaseTwo.unfinished === 0 && !phaseTwo.hasRolledBack
     await deadline.waitWithGrace(Promise.all([this.#recovery.stop(), phaseTwo.stop().then(() => decisionCleaner.close())]))
     decisionCleaner.abort()
-    const isOwn = (gid: string): boolean => gids.isOwn(parseGid(gid) as GidParts)
-    // A registration that remains does no harm.
-    if (isFinished) await deadline.wait(Promise.allSettled([...this.deployment.logs.values()].map(async (log) => log.unregister?.(isOwn))))
     await this.deployment.close()
   }
 

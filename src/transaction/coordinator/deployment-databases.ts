@@ -69,7 +69,7 @@ export async function openDeployment(
   const deciders = [...participants.values()].filter((each) => each.canDecide)
   const byName = new Map<string, DecisionLog>([...deciders, ...logs].map((each) => [each.name, each]))
   const byTag = new Map([...byName.values()].map((each) => [homeTag(each.name), each]))
-  for (const log of logs) byTag.set(registeredHomeTag(log.name), log)
+  for (const log of byName.values()) byTag.set(registeredHomeTag(log.name), log)
   const external = new Set(logs.map((each) => each.name))
   return {
     name: deployment,

@@ -2,7 +2,7 @@
  * Creates and parses global transaction ids (gids).
  *
  *   shop_n1_1zk3f9q2x_04ht2b_2s
- *   │    │  │         │      └ number: the transaction's sequence number in this incarnation, in base 36
+ *   │    │  │         │      └ number: rises with each transaction of this incarnation, in base 36
  *   │    │  │         └ home: a digest of the name of the store that holds the decision
  *   │    │  └ incarnation: identifies one coordinator instance; the optional epoch in base 36, then 8 random characters
  *   │    └ node
@@ -26,6 +26,7 @@ const nodePattern = /^[a-z0-9]{1,10}$/
 const partsPattern = /^([a-z][a-z0-9]{0,11})_([a-z0-9]{1,10})_([a-z0-9]{8,19})_([a-z0-9]{6})_([a-z0-9]{1,8})$/
 const randomLength = 8
 const numberMax = 36 ** 8 - 1
+const blockSize = 36 ** 3
 /**
  * The number of its own incarnations (instance ids) that a coordinator remembers. A coordinator starts a new
  * incarnation only after another process has declared it dead, or when its sequence numbers run out.
@@ -55,10 +56,13 @@ export function homeTag(name: string): string {
 }
 
 /**
- * Returns the digest that replaces `homeTag` if the log registers coordinators. Releases that do not check the
- * registration do not know this digest, so they never decide such a transaction.
+ * Returns the digest that replaces `homeTag` in a gid that has a registration (`registrations.ts`). Releases that do
+ * not check the registration do not know this digest, so they never decide such a transaction.
  */
 export const registeredHomeTag = (name: string): string => nameTag(`${name}/registered`)
+
+/** Returns the part that all gids of a block share (`registrations.ts`). */
+export const blockOf = (gid: string): string => gid.replace(/[a-z0-9]{1,3}$/, '')
 
 export function checkDeployment(deployment: unknown): asserts deployment is string {
   if (typeof deployment === 'string' && deploymentPattern.test(deployment)) return
@@ -126,6 +130,11 @@ export class GidSource {
     const gid = `${this.#options.deployment}_${this.#options.node}_${this.incarnation}_${home}_${this.#sequence.toString(36)}`
     if (!gidPattern.test(gid)) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
     return gid
+  }
+
+  /** Skips the remaining numbers of the current block. */
+  endBlock(): void {
+    this.#sequence += blockSize - 1 - (this.#sequence % blockSize)
   }
 
   /** Returns true if this coordinator generated the gid. */

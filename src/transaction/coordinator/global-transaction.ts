@@ -52,6 +52,8 @@ export interface TransactionStart {
   readonly names: readonly string[]
   readonly gid: string
   readonly home: string | null
+  /** Stores the gid's registration (`registrations.ts`). Null if the gid needs none. */
+  readonly register: (() => Promise<unknown>) | null
   readonly epochs: readonly PartitionEpoch[]
   readonly statementTimeoutMs: number
   readonly lockTimeoutMs: number | undefined
@@ -91,7 +93,9 @@ export class OpenTransaction implements GlobalTransaction {
     this.#startedAt = start.startedAt
     const { gid, epochs, statementTimeoutMs, lockTimeoutMs } = start
     const branchStart = { gid, epochs, statementTimeoutMs, lockTimeoutMs, signal: this.#statementAbort.signal }
-    this.#branches = new Branches(dependencies.deployment, branchStart, start.names)
+    this.#branches = new Branches(dependencies.deployment, branchStart, start.names, (name) =>
+      name === start.home && start.register !== null ? this.#registerEarly() : null,
+    )
     dependencies.live.add(gid)
     start.cancellation.on(this.#onDeadline)
   }
@@ -194,6 +198,7 @@ export class OpenTransaction implements GlobalTransaction {
           : `${this.home} stores the decision by itself: call commit() without decide.`
       return this.#fail(new HeadraceError('option-invalid', message), plan, [])
     }
+    if (plan.prepare.length > 0 && this.#start.register !== null) await this.#register().catch((error) => this.#fail(error, plan, []))
     const isLogged = plan.prepare.length > 0 && this.#log?.beginDecision !== undefined
     const deciding = isLogged ? await this.#beginDecision<T>(plan) : decide
     await this.#prepare(plan)
@@ -233,6 +238,21 @@ export class OpenTransaction implements GlobalTransaction {
    */
   get #callerDecides(): boolean {
     return this.home !== null && this.#dependencies.deployment.isExternal(this.home) && this.#log?.beginDecision === undefined
+  }
+
+  async #register(): Promise<void> {
+    if ((await this.cancellation.race(Promise.resolve(this.#start.register?.()))) === aborted) throw this.cancellation.reason
+  }
+
+  /**
+   * Registers before the branch in home begins, because that branch may hold the last connection or SQLite's write lock.
+   * After a failure, the transaction can still commit in one phase.
+   */
+  async #registerEarly(): Promise<void> {
+    const { clock } = this.#dependencies
+    const deadline = clock.now() + this.#start.statementTimeoutMs
+    const isBusy = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'sql-busy'
+    while ((await this.#register().then(() => false, isBusy)) && !this.#statementAbort.signal.aborted && clock.now() < deadline);
   }
 
   /**

@@ -8,6 +8,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
 import { parseGid } from './global-transaction-id.ts'
 import { verdictFromMarkers } from './markers.ts'
+import { decideAbort, isWrongLog, readDecision } from './registrations.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment-databases.ts'
 
@@ -57,8 +58,6 @@ export interface Doubt {
  * that was ended manually. Compare the databases before you use `forget`.
  */
 export type DoubtVerdict = 'commit' | 'abort' | 'forget'
-
-export const isWrongLog = (error: unknown): error is HeadraceError => HeadraceError.is(error) && error.code === 'decision-log-differs'
 
 /** Reading a decision log stops once this many commit decisions have been found. */
 const decisionsMax = 10_000
@@ -194,11 +193,11 @@ async function assertHomeAgrees(
   let decision: Decision | null
   try {
     const names = branches.map(({ participant }) => participant)
-    decision = knownDecision ?? (await (verdict === 'abort' ? log.decideAbort(gid, names) : log.decision(gid)))
+    decision = knownDecision ?? (await (verdict === 'abort' ? decideAbort(log, gid, names) : readDecision(log, gid)))
   } catch (error) {
     // The transaction's commit in home may still be in progress, so do not let the operator's choice of commit or abort overrule
     // home. Home is reachable: it listed its decisions a moment ago, or it reports that this decision's key is locked.
-    if (state !== 'away' || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
+    if (state !== 'away' || isWrongLog(error) || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
     // Home cannot be queried for the transaction's decision, so the operator's choice of commit or abort applies.
     return
   }
@@ -261,7 +260,9 @@ async function classifyDoubt(deployment: Deployment, gid: string, { prepared, de
   // Query home again for this gid. Otherwise a transaction that was decided after the decisions were listed would appear undecided.
   const stored =
     decisions.get(gid) ??
-    (home === null || unavailable.has(home.name) ? null : await home.decision(gid).catch((error) => (isWrongLog(error) ? error : null)))
+    (home === null || unavailable.has(home.name)
+      ? null
+      : await readDecision(home, gid).catch((error) => (isWrongLog(error) ? error : null)))
   const decision = isWrongLog(stored) ? null : stored
   const isHomeAvailable = home !== null && !unavailable.has(home.name) && !isWrongLog(stored)
   // Only the decision lists the databases of a transaction. If there is no decision, query all databases.
@@ -304,18 +305,6 @@ async function classifyDoubt(deployment: Deployment, gid: string, { prepared, de
     return buildDoubt('unfinished', `The decision is to ${decision.verdict}. Recovery finishes the transaction.`)
   }
   if (preparedBranches.size === 0) return null
-  if (isWrongLog(stored)) {
-    // A coordinator that has finished and closed since the branches were listed is unknown to the right log too.
-    const lists = await Promise.all(
-      [...preparedBranches.keys()].map((name) =>
-        deployment
-          .participant(name)
-          .prepared(gid)
-          .catch(() => null),
-      ),
-    )
-    if (lists.every((list) => list?.every((each) => each.gid !== gid))) return null
-  }
   const ended =
     verdict === 'commit'
       ? `${participantsIn('committed').join(' and ')} committed it`

@@ -33,8 +33,6 @@ export interface PhaseTwoDependencies {
 }
 
 export class PhaseTwo {
-  /** True once a prepared transaction was rolled back. A PREPARE without a response may still arrive after that. */
-  hasRolledBack = false
   readonly #dependencies: PhaseTwoDependencies
   readonly #semaphores: SemaphoresByName
   readonly #lifetime = new Lifetime()
@@ -60,7 +58,6 @@ export class PhaseTwo {
    * decided. Never rejects.
    */
   finish(task: PhaseTwoTask): Promise<boolean> {
-    this.hasRolledBack ||= task.verdict === 'abort'
     return this.track(this.#finish(task))
   }
 

@@ -2,6 +2,7 @@ import { afterEach, describe, expect, it } from 'vitest'
 import type { Database } from '../../databases/contract.ts'
 import { listen } from '../../std/diagnostics.ts'
 import { type MemoryCall, type MemoryFault, MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
+import { parseGid } from './global-transaction-id.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
 import { listDoubts, resolveDoubt, showDoubt } from './in-doubt.ts'
@@ -216,13 +217,14 @@ describe('recovery', () => {
     await deployment.die('commitPrepared', 1)
     await coordinator.recover()
     await coordinator.recover()
-    await expect.poll(() => [...home.decisions.values()].map(({ verdict }) => verdict)).toEqual(['abort', 'abort'])
+    const decisions = () => [...home.decisions.values()].filter(({ gid }) => parseGid(gid) !== null)
+    await expect.poll(() => decisions().map(({ verdict }) => verdict)).toEqual(['abort', 'abort'])
     // One of the two records is the transaction's abort decision. The other record marks a coordinator incarnation as retired.
     expect([...home.decisions.keys()].filter((gid) => gid.endsWith('_0'))).toHaveLength(1)
     expect(deployment.stores[1]?.markers.size).toBeLessThanOrEqual(1)
     const knowing = await deployment.node({ isRetired: () => true })
     await knowing.coordinator.recover()
-    await expect.poll(() => [...home.decisions.keys()].filter((gid) => !gid.endsWith('_0'))).toEqual([])
+    await expect.poll(() => decisions().filter(({ gid }) => !gid.endsWith('_0'))).toEqual([])
   })
 
   it('reports a branch whose home is not connected to this coordinator, and does not resolve it', async () => {

@@ -8,8 +8,8 @@
  * 2. If home cannot provide the decision, recovery infers it from the commit markers of the other branches
  *    (`markers.ts`).
  * 3. If there is no decision, recovery inserts 'abort' under the decision's primary key. The first insert wins. Only
- *    after that insert is the branch rolled back. A log that the transaction did not use refuses the insert, and the
- *    branch stays prepared.
+ *    after that insert is the branch rolled back. In a log that the transaction did not use, recovery decides
+ *    nothing, and the branch stays prepared (`registrations.ts`).
  *
  * Step 3 can abort a transaction that a running coordinator was about to commit. The transaction is then rolled back in
  * all databases and retried. This is rare, because recovery ignores the branches of other coordinators for a grace
@@ -38,9 +38,9 @@ import type { TransactionClock } from '../clock.ts'
 import type { PhaseTwoTask, PhaseTwo } from './phase-two.ts'
 import type { DecisionCleaner } from './decision-cleaner.ts'
 import { type GidParts, type GidSource, parseGid, retirementGid } from './global-transaction-id.ts'
-import { isWrongLog } from './in-doubt.ts'
 import { readVerdictFromMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
+import { decideAbort, isWrongLog, type Registrations } from './registrations.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment-databases.ts'
 
@@ -82,6 +82,7 @@ export interface RecoveryDependencies {
   readonly gids: GidSource
   readonly phaseTwo: PhaseTwo
   readonly decisionCleaner: DecisionCleaner
+  readonly registrations: Registrations | null
   readonly live: ReadonlySet<string>
   readonly isRetired: (coordinator: GidParts) => boolean
 }
@@ -204,6 +205,7 @@ export class Recovery {
     for (const [gid, { listedBy }] of this.#observations)
       if (!pass.seen.has(gid) && !pass.unlisted.has(listedBy)) this.#observations.delete(gid)
     const unavailable = Object.keys(pass.away)
+    if (unavailable.length === 0) await this.#dependencies.registrations?.prune()
     if (this.#previouslyUnavailable.some((name) => !unavailable.includes(name))) this.wake()
     this.#previouslyUnavailable = unavailable
     const { resolved, heuristics, waiting, homeless, away, forgotten } = pass
@@ -281,9 +283,7 @@ export class Recovery {
    */
   async #findOrDecide(gid: string, log: DecisionLog, names: readonly string[], pass: PassState): Promise<Decision | null | undefined> {
     const { deployment } = this.#dependencies
-    // A coordinator that has finished and closed is unknown to the right log too. A wrong log also refuses the abort below.
-    const read = () => log.decision(gid).catch((error: unknown) => (isWrongLog(error) ? null : Promise.reject(error)))
-    const decision = await this.#tryCall(log.name, pass, read)
+    const decision = await this.#tryCall(log.name, pass, () => log.decision(gid))
     if (decision !== null) return decision
     // Check that a branch is still prepared. The transaction may have been decided, finished and cleaned up since the branches were listed.
     const lists = await Promise.all(names.map((name) => this.#tryCall(name, pass, () => deployment.participant(name).prepared(gid))))
@@ -293,7 +293,7 @@ export class Recovery {
     if ((await this.#readMarkers(gid, names, pass)) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
     crashPoint('recovery.before-decide')
-    return this.#tryCall(log.name, pass, () => log.decideAbort(gid, names))
+    return this.#tryCall(log.name, pass, () => decideAbort(log, gid, names))
   }
 
   #readMarkers(gid: string, names: readonly string[], pass: PassState): Promise<Decision['verdict'] | null> {

@@ -6,6 +6,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, DecisionLog } from '../../databases/participant-contract.ts'
 import { parseGid, retirementGid } from './global-transaction-id.ts'
 import type { PhaseTwo } from './phase-two.ts'
+import { decideAbort, isWrongLog } from './registrations.ts'
 
 /** The maximum number of results that are stored for `coordinator.ended(gid)`. */
 const resultsMax = 10_000
@@ -24,11 +25,13 @@ export type Verdict = 'commit' | 'abort' | 'lost'
 export async function abortUnlessDecided(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Verdict> {
   const parts = parseGid(gid)
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
-  const decision = await log.decideAbort(gid, participants)
-  if (decision.verdict === 'commit') return 'commit'
+  const decision = await decideAbort(log, gid, participants).catch((error: unknown) => (isWrongLog(error) ? error : Promise.reject(error)))
+  if (!isWrongLog(decision) && decision.verdict === 'commit') return 'commit'
   // Read the decision first, and only then check whether the coordinator's incarnation (instance) is marked as retired. Recovery
   // marks another incarnation as retired before it deletes any of that incarnation's decisions.
-  return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
+  if ((await log.decision(retirementGid(parts))) !== null) return 'lost'
+  if (isWrongLog(decision)) throw decision
+  return 'abort'
 }
 
 export class UnconfirmedCommits {

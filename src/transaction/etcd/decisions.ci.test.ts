@@ -253,7 +253,7 @@ describe.skipIf(missing !== null)(`decisions on etcd${missing === null ? '' : ` 
       expect(await coordinator.transaction({}, (tx) => write(tx, 'a', 'b'))).toBe('two-phase')
       expect(await rows()).toEqual([1, 1])
       await expect.poll(() => forget.mock.calls.length).toBe(1)
-      await expect.poll(() => gidsOf(log)).toEqual([])
+      await expect.poll(() => gidsOf(log, 'shop_')).toEqual([])
     })
 
     it('cause a full rollback while etcd is unavailable, but are not needed if only one database is written', async () => {

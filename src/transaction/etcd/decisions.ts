@@ -5,12 +5,12 @@
  * | key after `PREFIX` `decision/NAME/` | purpose |
  * |---|---|
  * | `gid/GID` | A decision, as JSON. |
- * | `coordinator/DEPLOYMENT_NODE_INCARNATION` | The *registration* of a coordinator, from before it prepares its first branch until it closes, provided that all its prepared transactions have committed. |
- * | `deployment/DEPLOYMENT` | The registration that all coordinators up to version 0.4.0 share. Their gids have the plain `homeTag`. |
+ * | `registered/DEPLOYMENT` | The *usage key* of the deployment, written before it prepares its first branch. |
+ * | `deployment/DEPLOYMENT` | The usage key for the gids of version 0.4.0 and older, which have no registration (`coordinator/registrations.ts`). |
  * | `repeats` | Written when `forget` deletes a decision for which a request may still arrive. |
  *
- * A missing decision means "undecided" only in the log that the transaction used. A log without the gid's registration
- * is another log, or has lost keys. So that log stores no decision for the gid, and does not report it as undecided.
+ * A log without the gid's usage key is another log, or has lost keys. So that log stores no decision for the gid, and
+ * does not report it as undecided.
  *
  * No key expires by age. An *abort* decision blocks a late commit, or records that a coordinator incarnation is
  * retired. It is needed for as long as its coordinator may be running, and no clock can determine how long that is.
@@ -77,8 +77,8 @@ const settledGidsMax = 20_000
  */
 interface ReadResult {
   readonly items: readonly KeyValue[]
-  /** True if the read also asked for a registration, and found it. */
-  readonly isRegistered: boolean
+  /** True if the read also asked for a usage key, and found it. */
+  readonly isUsed: boolean
   readonly repeats: bigint
 }
 
@@ -103,9 +103,8 @@ export function etcdDecisions(name: string, options: EtcdDecisionsOptions = {}):
 class EtcdDecisionLog implements EtcdDecisions {
   readonly name: string
   readonly prefix: string
-  readonly registersCoordinators = true
   readonly #connection: EtcdConnection
-  readonly #keys: Readonly<Record<'gid' | 'coordinator' | 'deployment' | 'repeats', string>>
+  readonly #keys: Readonly<Record<'gid' | 'registered' | 'deployment' | 'repeats', string>>
   /**
    * The last known revision of the etcd key `repeats`, which every write compares so that a late request cannot
    * recreate a deleted decision. If this revision is out of date, the next write fails once and is retried.
@@ -116,11 +115,8 @@ class EtcdDecisionLog implements EtcdDecisions {
    * etcd request in flight.
    */
   readonly #settledGids = new Set<string>()
-  /**
-   * The registrations that this object has written, each with its first gid. None is written twice, because a lost
-   * registration shows lost decisions.
-   */
-  readonly #registrations = new Map<string, string>()
+  /** The usage keys that this object has written. None is written twice, because a lost usage key shows lost decisions. */
+  readonly #usageKeys = new Set<string>()
 
   constructor(name: string, options: EtcdDecisionsOptions) {
     if (typeof name !== 'string' || !/^[\w-]{1,64}$/.test(name))
@@ -130,12 +126,12 @@ class EtcdDecisionLog implements EtcdDecisions {
     this.#connection = etcdConnection(options)
     this.prefix = this.#connection.prefix
     const root = `${this.prefix}decision/${name}/`
-    this.#keys = { gid: `${root}gid/`, coordinator: `${root}coordinator/`, deployment: `${root}deployment/`, repeats: `${root}repeats` }
+    this.#keys = { gid: `${root}gid/`, registered: `${root}registered/`, deployment: `${root}deployment/`, repeats: `${root}repeats` }
   }
 
   async beginDecision(gid: string): Promise<(participants: readonly string[]) => Promise<void>> {
-    const key = this.#registrationOf(gid) ?? this.#keys.deployment + (parseGid(gid)?.deployment ?? '')
-    if (!this.#registrations.has(key)) await this.#register(key, gid)
+    const key = this.#usageKeyOf(gid) ?? this.#keys.deployment + (parseGid(gid)?.deployment ?? '')
+    if (!this.#usageKeys.has(key)) await this.#writeUsageKey(key)
     this.#markSettled(gid)
     return (participants) => this.#commit({ gid, verdict: 'commit', participants, decidedAt: Date.now() })
   }
@@ -163,21 +159,10 @@ class EtcdDecisionLog implements EtcdDecisions {
     for (let from = 0; from < gids.length; from += deletesMax) await this.#deleteBatch(gids.slice(from, from + deletesMax))
   }
 
-  async unregister(isOwn: (gid: string) => boolean): Promise<void> {
-    for (const [key, gid] of this.#registrations) {
-      if (!isOwn(gid) || !key.startsWith(this.#keys.coordinator)) continue
-      this.#registrations.delete(key)
-      // Recovery needs the registration to delete a decision that is left.
-      const left = await this.decisions(`${key.slice(this.#keys.coordinator.length)}_`, 1)
-      if (left.length === 0) await this.#connection.call('deleting a registration', transaction([], [remove(key)]))
-    }
-  }
-
   async wasUsedBy(deployment: string): Promise<boolean> {
-    const from = `${this.#keys.coordinator}${deployment}_`
-    const gets = [get(this.#keys.deployment + deployment), get(from, { end: prefixEnd(from), limit: 1 })]
-    const { items, isRegistered } = await this.#read('looking for a deployment', gets)
-    return items.length > 0 || isRegistered
+    const gets = [get(this.#keys.deployment + deployment), get(this.#keys.registered + deployment)]
+    const { items, isUsed } = await this.#read('looking for a deployment', gets)
+    return items.length > 0 || isUsed
   }
 
   close(): Promise<void> {
@@ -188,34 +173,34 @@ class EtcdDecisionLog implements EtcdDecisions {
     return this.close()
   }
 
-  /** Returns the key of the gid's registration, or null if the gid does not name this log as its home. */
-  #registrationOf(gid: string): string | null {
-    const { deployment, node, incarnation, home } = parseGid(gid) ?? {}
-    if (home === registeredHomeTag(this.name)) return `${this.#keys.coordinator}${deployment}_${node}_${incarnation}`
+  /** Returns the gid's usage key, or null if the gid does not name this log as its home. */
+  #usageKeyOf(gid: string): string | null {
+    const { deployment, home } = parseGid(gid) ?? {}
+    if (home === registeredHomeTag(this.name)) return this.#keys.registered + deployment
     return home === homeTag(this.name) ? this.#keys.deployment + deployment : null
   }
 
   #getsOf(gid: string): Buffer[] {
-    const registration = this.#registrationOf(gid)
-    return [get(this.#keys.gid + gid), ...(registration === null ? [] : [get(registration)])]
+    const usageKey = this.#usageKeyOf(gid)
+    return [get(this.#keys.gid + gid), ...(usageKey === null ? [] : [get(usageKey)])]
   }
 
   /** Interprets the response to `#getsOf`. Throws 'decision-log-differs'. */
-  #decisionIn(gid: string, { items: [item], isRegistered }: ReadResult): Decision | null {
+  #decisionIn(gid: string, { items: [item], isUsed }: ReadResult): Decision | null {
     if (item !== undefined) return parseDecision(item)
-    if (isRegistered || this.#registrationOf(gid) === null) return null
+    if (isUsed || this.#usageKeyOf(gid) === null) return null
     throw new HeadraceError(
       'decision-log-differs',
-      `The log '${this.name}' with the prefix '${this.prefix}' does not know the coordinator of '${gid}', so it cannot decide that transaction. The etcd cluster or the prefix is wrong, or etcd has lost keys. Use the cluster and prefix of that coordinator. If its log is permanently lost, restart the coordinator, and run headrace tx with only the databases.`,
+      `The log '${this.name}' with the prefix '${this.prefix}' has no record of the deployment of '${gid}', so it cannot decide that transaction. The etcd cluster or the prefix is wrong, or etcd has lost keys. Use the cluster and prefix of that coordinator. If its log is permanently lost, restart the coordinator, and run headrace tx with only the databases.`,
       { details: { gid, home: this.name } },
     )
   }
 
-  async #register(key: string, gid: string): Promise<void> {
+  async #writeUsageKey(key: string): Promise<void> {
     const repeats = get(this.#keys.repeats)
     const request = transaction([when.revisionIs(key, 0n)], [repeats, put(key, '')], [repeats])
     this.#applyReadResult((await this.#connection.call('beginning a decision', request)).found)
-    this.#registrations.set(key, gid)
+    this.#usageKeys.add(key)
   }
 
   async #commit(decision: Decision): Promise<void> {
@@ -258,8 +243,8 @@ class EtcdDecisionLog implements EtcdDecisions {
   async #insert(decision: Decision, repeats: bigint): Promise<InsertResult> {
     const key = this.#keys.gid + decision.gid
     const comparisons = [when.revisionIs(key, 0n), when.revisionIs(this.#keys.repeats, repeats)]
-    const registration = this.#registrationOf(decision.gid)
-    if (registration !== null) comparisons.push(when.exists(registration))
+    const usageKey = this.#usageKeyOf(decision.gid)
+    if (usageKey !== null) comparisons.push(when.exists(usageKey))
     const request = transaction(comparisons, [put(key, JSON.stringify(decision))], [get(this.#keys.repeats), ...this.#getsOf(decision.gid)])
     this.#settledGids.delete(decision.gid)
     const { response, wasRetried } = await this.#connection.write('writing a decision', request)
@@ -287,9 +272,9 @@ class EtcdDecisionLog implements EtcdDecisions {
     return this.#applyReadResult((await this.#connection.call(operation, transaction([], [get(this.#keys.repeats), ...gets]))).found)
   }
 
-  #applyReadResult([repeats, items = [], registrations = []]: readonly (readonly KeyValue[])[]): ReadResult {
+  #applyReadResult([repeats, items = [], usageKeys = []]: readonly (readonly KeyValue[])[]): ReadResult {
     this.#repeatsRevision = repeats?.[0]?.revision ?? 0n
-    return { items, isRegistered: registrations.length > 0, repeats: this.#repeatsRevision }
+    return { items, isUsed: usageKeys.length > 0, repeats: this.#repeatsRevision }
   }
 }
 
