@@ -36,6 +36,39 @@ describe.skipIf(missing !== null)(`headrace migrate${missing === null ? '' : ` (
     await expect(start(bank(url, { partitions: 1 }))).rejects.toThrow(/lacks headrace_outcome_3.*Restore a backup/s)
   })
 
+  it('refuses a home whose tables were all truncated', async () => {
+    const { url, migrate } = await usedDatabase(1)
+    await (await start(bank(url, { partitions: 1 }))).app.stop()
+    const tables = await onPostgres(url, "select tablename from pg_tables where schemaname = 'headrace'")
+    await onPostgres(url, `truncate ${tables.map(({ tablename }) => `headrace.${tablename}`).join(', ')}`)
+    await expect(start(bank(url, { partitions: 1 }))).rejects.toThrow('headrace migrate')
+    expect(await migrate()).toMatchObject(refusal("has lost Headrace's tables"))
+  })
+
+  it('prints SQL that refuses a home whose schema was dropped', async () => {
+    const url = await newDatabase('postgres')
+    const environment = { BANK_URLS: url, PARTITIONS: '1' }
+    const { stdout: sql } = await headrace(['migrate', file, '--print'], { environment })
+    await onPostgres(url, sql, "insert into account values ('ann', 100, 1)", sql, dropHome)
+    await expect(onPostgres(url, sql)).rejects.toThrow(/has lost Headrace's tables.*--start-over/)
+    expect(await headrace(['migrate', file], { environment })).toMatchObject(refusal("has lost Headrace's tables"))
+  })
+
+  it("refuses a dropped home although the account may create nothing in the app's schema", async () => {
+    const [admin, role] = [await newDatabase('postgres'), `stamper_${process.pid}`]
+    const url = Object.assign(new URL(admin), { username: role, password: 'secret' })
+    const migrate = () => headrace(['migrate', '--url', `bank=${url}`])
+    await onPostgres(admin, `create role ${role} login password 'secret'`, `grant create on database ${url.pathname.slice(1)} to ${role}`)
+    await onPostgres(admin, 'revoke create on schema public from public', 'create table account as select 1')
+    for (let run = 0; run < 2; run++) expect(await migrate()).toMatchObject({ code: 0 })
+    expect(await onPostgres(admin, 'select 1 from pg_largeobject_metadata')).toHaveLength(1)
+    await onPostgres(admin, dropHome)
+    expect(await migrate()).toMatchObject(refusal("has lost Headrace's tables"))
+    await onPostgres(admin, 'drop schema public cascade; create schema public; grant usage on schema public to public')
+    await onPostgres(admin, 'create table account as select 1')
+    expect(await migrate()).toMatchObject({ code: 0 })
+  })
+
   it('refuses a dropped partition, until the user starts over', async () => {
     const { url, migrate } = await usedDatabase(2)
     await onPostgres(url, 'drop schema headrace_g1_p1 cascade')

@@ -6,7 +6,7 @@
 import type { App } from '../../app/contract.ts'
 import type { HomeOptions } from '../../home/contract.ts'
 import { homeServerOf, isOnServer } from '../../home/file-locations.ts'
-import { refuseVanishedHome, writeStamp } from '../../home/postgres/vanished-tables.ts'
+import { refuseVanishedHome, stampedMigration, writeStamp } from '../../home/postgres/vanished-tables.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Finding, FindingLevel, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
@@ -192,7 +192,9 @@ async function migrateOne(
     const postgres = handle.engine === 'postgres' ? (participant as PostgresParticipant) : null
     if (postgres !== null && startOver !== true) await refuseVanishedHome(postgres, handle.options['headraceSchema'])
     if (!onlyCheck) await participant.migrate()
-    if (postgres !== null && !onlyCheck && asHome) await writeStamp(postgres, handle.options['headraceSchema'])
+    // Without an app, any database may be a home.
+    if (postgres !== null && !onlyCheck && (asHome || connectOptions.app === undefined))
+      await writeStamp(postgres, handle.options['headraceSchema'])
   } catch (failure) {
     error = describeError(failure)
   }
@@ -247,7 +249,10 @@ async function printSql(
   const databases = []
   for (const handle of chosen) {
     const participant = await handle.connect(connectOptions)
-    databases.push({ name: handle.name, engine: handle.engine, sql: participant.migration() })
+    const { name, engine, options } = handle
+    const sql =
+      engine === 'postgres' ? stampedMigration(participant as PostgresParticipant, options['headraceSchema']) : participant.migration()
+    databases.push({ name, engine, sql })
     await participant.close()
   }
   terminal.printJson({ databases, skipped })

@@ -65,6 +65,7 @@ import {
   homeStepsRemedy,
   migrationLockSql,
   type MigrationOptions,
+  type MigrationAdditions,
   migrationSql,
   partitionScript,
   systemTables,
@@ -369,8 +370,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     })
   }
 
-  migration(): string {
-    return migrationSql(this.#options)
+  migration(additions: MigrationAdditions = {}): string {
+    return migrationSql({ ...this.#options, ...additions })
   }
 
   async migrate(): Promise<void> {

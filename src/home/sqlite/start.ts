@@ -31,7 +31,7 @@ import { writeClaim, writeLocations } from './database-locations.ts'
 import { Records } from './records/records.ts'
 import { finishReplacement } from './backup/atomic-replace.ts'
 import { homeTables, secondaryTables } from './tables.ts'
-import { hasAppRows, hasStamp, writeStamp } from './vanished-tables.ts'
+import { hasAppRows, hasStamp, writeStamp, writeStampFile } from './vanished-tables.ts'
 import { vanishedError, vanishedRemedy } from '../vanished-tables.ts'
 import { RedoLog } from './redo/redo-log.ts'
 import { lacksSteps, runSqliteSteps } from '../../connections/sqlite/migration-steps.ts'
@@ -191,6 +191,7 @@ async function takeOver(home: AppFile, options: SqliteHomeOptions, loaded: Recor
     if (app !== undefined) writeClaim(home, app)
     if (isCopy(options)) loaded?.followUps.markAsBackup()
   })
+  if (!isCopy(options)) writeStampFile(home.database)
   return loaded ?? new Records(home, home.marker as FileMarker, !isCopy(options))
 }
 

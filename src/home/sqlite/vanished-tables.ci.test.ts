@@ -125,13 +125,18 @@ describe('a home in a file', () => {
     expect(await pay(dataDir)).toBe(100)
   })
 
-  it("keeps the user's application_id and user_version", async () => {
+  it("keeps the user's application_id and user_version, and is refused without its tables all the same", async () => {
     const dataDir = temporaryFolder()
     makeDatabaseFile(join(dataDir, 'bank.sqlite'))
     tamper(dataDir, 'bank', 'pragma application_id = 7; pragma user_version = 8')
     await pay(dataDir)
     const header = rowsOf(join(dataDir, 'bank.sqlite'), 'select * from pragma_application_id, pragma_user_version')
     expect(header).toEqual([{ application_id: 7, user_version: 8 }])
+    dropTables(dataDir)
+    tamper(dataDir, 'bank', 'vacuum')
+    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
+    await startOver(bankIn(dataDir).app)
+    expect(await pay(dataDir)).toBe(200)
   })
 })
 

@@ -3,9 +3,12 @@
  *
  * The evidence is the *stamp*, a value of `application_id` in the file's header. The stamp commits together with home's
  * tables, is part of every copy, and ends with the file. A file that has an `application_id` of its own keeps that value.
+ * Its stamp is an empty file next to it, which is created after home's tables have committed.
  */
+import { existsSync, rmSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
+import { writeFile } from '../../std/os/private-files.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
 import { bookkeepingTables } from '../vanished-tables.ts'
 import { type FileMarker, moveStateOf } from './last-batch-marker.ts'
@@ -16,10 +19,19 @@ const stamp = 0x48647263
 
 const applicationIdOf = (database: DatabaseSyncInstance): unknown => database.prepare('pragma application_id').get()?.['application_id']
 
-export const hasStamp = (database: DatabaseSyncInstance): boolean => applicationIdOf(database) === stamp
+const stampFileOf = (database: DatabaseSyncInstance): string => `${database.location()}.stamp`
+
+export function hasStamp(database: DatabaseSyncInstance): boolean {
+  const id = applicationIdOf(database)
+  return id === stamp || (id !== 0 && existsSync(stampFileOf(database)))
+}
 
 export function writeStamp(database: DatabaseSyncInstance): void {
   if (applicationIdOf(database) === 0) database.exec(`pragma application_id = ${stamp}`)
+}
+
+export function writeStampFile(database: DatabaseSyncInstance): void {
+  if (!hasStamp(database)) writeFile(stampFileOf(database), '')
 }
 
 const tablesIn = (database: DatabaseSyncInstance): string[] =>
@@ -47,5 +59,6 @@ export function lossIn(database: DatabaseSyncInstance, marker: FileMarker | null
 /** Removes the remains of a home, so that the next start creates a new home. Must run in a transaction. */
 export function eraseHome(database: DatabaseSyncInstance): void {
   for (const name of homeTableNames()) database.exec(`drop table if exists ${name}`)
-  if (hasStamp(database)) database.exec('pragma application_id = 0')
+  if (applicationIdOf(database) === stamp) database.exec('pragma application_id = 0')
+  rmSync(stampFileOf(database), { force: true })
 }

@@ -134,7 +134,14 @@ begin
   end if;
 end;`
 
-export interface MigrationOptions {
+/** SQL that a caller adds to the migration script. */
+export interface MigrationAdditions {
+  /** PL/pgSQL that runs only if Headrace's tables are about to be created. */
+  readonly beforeFirst?: string
+  readonly afterSteps?: string
+}
+
+export interface MigrationOptions extends MigrationAdditions {
   /** The SQL that creates the app's tables. */
   readonly schema?: string | undefined
   readonly headraceSchema?: string | undefined
@@ -151,16 +158,19 @@ export const migrationLockSql = `set transaction isolation level read committed;
  * Builds the migration script, which runs as one atomic transaction. `lockWaitMs` limits the wait for a table lock. The
  * wait for another migration has no such limit, because that wait blocks no other statements.
  */
-export function migrationSql({ schema, headraceSchema, app }: MigrationOptions, lockWaitMs?: number): string {
+export function migrationSql(
+  { schema, headraceSchema, app, beforeFirst = '', afterSteps = '' }: MigrationOptions,
+  lockWaitMs?: number,
+): string {
   const systemSql = postgresScript(systemTables, stepLocks.database, {
     ...systemTablesPlacement,
     schema: headraceSchema,
     privileges: { headrace_meta: tablePrivileges.headrace_meta },
     beforeSecond: refuseSecondHome(app),
-    beforeFirst: app === undefined ? '' : refuseHidingHome(app),
+    beforeFirst: (app === undefined ? '' : refuseHidingHome(app)) + beforeFirst,
   })
   const lockTimeoutSql = lockWaitMs === undefined ? '' : `${migrationLockSql}\nset local lock_timeout = ${lockWaitMs};\n`
-  return `begin;\n${transactionSettings.join(';\n')};\n${lockTimeoutSql}${withAppSchema(systemSql, schema)}commit;\n`
+  return `begin;\n${transactionSettings.join(';\n')};\n${lockTimeoutSql}${withAppSchema(systemSql + afterSteps, schema)}commit;\n`
 }
 
 /**
