@@ -134,6 +134,27 @@ for (const { engine, title, isMissing } of ormEngines) {
       ])
     })
 
+    it.each<[string, (database: Database) => Promise<unknown>]>([
+      ["the outer client's select", (database) => orm(database).selectFrom('author').selectAll().execute()],
+      ['a read without a lock', (database) => database.selectIn('author', 'name', ['inside'], { lock: false })],
+    ])('fails the command if %s has seen a write that is then rolled back', async (_, outside) => {
+      const { code, message } = await shop.submit(async (database) => {
+        const [written, read] = [deferred<void>(), deferred<unknown>()]
+        const failing = orm(database)
+          .transaction()
+          .execute(async (trx) => {
+            await add(trx, 'inside')
+            written.resolve()
+            await read.promise
+            throw new Error('broken')
+          })
+        await written.promise
+        read.resolve(await outside(database))
+        await failing.catch(() => null)
+      })
+      expect([code, message]).toEqual(['statement-refused', expect.stringContaining('read its writes')])
+    })
+
     it('runs the transactions on two names of one database one after the other', async () => {
       const { handle, runExternal } = await openDatabase(engine === 'mysql' ? 'mariadb' : engine, 'create table author (name varchar(9))')
       const both = command('both', {
@@ -153,12 +174,12 @@ for (const { engine, title, isMissing } of ormEngines) {
       expect([(await app.submit(both, null)).status, await runExternal('select name from author')]).toEqual(['committed', [{ name: 'b' }]])
     })
 
-    it('rolls back despite a plain read from outside, and despite outside writes to an earlier transaction', async () => {
+    it('rolls back despite a plain read from outside before its first write, and despite outside writes to an earlier transaction', async () => {
       await shop.inCommand(async (database) => {
         const attempt = (body: (trx: Kysely<Untyped>) => Promise<unknown>) => orm(database).transaction().execute(body)
         await attempt(() => database.insertMany('author', [{ name: 'a' }]))
         await attempt(async (trx) => {
-          await Promise.all([add(trx, 'b'), database.sql`select name from author`])
+          await Promise.all([database.sql`select name from author`, add(trx, 'b')])
           throw new Error('broken')
         }).catch(() => null)
       })
