@@ -1,20 +1,22 @@
 /**
  * Maintains a PostgreSQL session that listens for notifications. The session is opened by the first call of `ready()`.
  *
- *   none ── ready() ──> opening ──> listening ── lost ──> none, then opening again
+ *   none ── ready() ──> opening ─┬─> listening ── lost ──> none, then opening again
+ *                                └─> polling, for good
  *
  * Invariants:
  * - A session is replaced if it breaks, stops responding, or its server becomes read-only. `onReconnected` is then
  *   called, because the notifications sent in the meantime were lost.
  * - The connection never returns to a pool, because it would keep listening there.
- * - A pooler in transaction mode accepts LISTEN, but drops the notifications. The user is warned once.
+ * - A pooler in transaction mode accepts LISTEN, but drops the notifications, and gives the session to other clients.
+ *   So behind a pooler, `listen` is called only after the session has passed a test. Otherwise the caller must poll.
  */
 import { randomUUID } from 'node:crypto'
 import { backoffMs } from '../../std/async/backoff.ts'
-import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 import type { PostgresConnection } from './connection.ts'
+import type { PoolerMode } from './pooler.ts'
 
 export interface ListenerOptions<Session> {
   /** The listening session is closed when this lifetime ends. */
@@ -28,8 +30,7 @@ export interface ListenerOptions<Session> {
    */
   listen(send: (text: string) => Promise<unknown>): Promise<Session>
   onNotification(payload: string): void
-  /** Present if delivery is to be tested behind a pooler. `onNotification` must ignore the payload of the test. */
-  readonly delivery?: DeliveryTest<Session> | undefined
+  readonly delivery?: DeliveryTest | undefined
   /**
    * Returns true if a lost session should be replaced without waiting for the next call of `ready()`. By default, it is
    * always replaced.
@@ -40,13 +41,18 @@ export interface ListenerOptions<Session> {
   onReconnected(): void
 }
 
-interface DeliveryTest<Session> {
+export interface DeliveryTest {
+  /** The user's option. 'transaction' makes the test and its warning unnecessary. */
+  readonly pooler: PoolerMode | undefined
   /** The warning begins with this text, which names the engine and the consequence. */
   readonly consequence: string
-  /** Notifies the listening session through another connection. */
-  notify(payload: string, session: Session): Promise<unknown>
+  /** Runs SQL on another connection, and returns the rows. */
+  send(text: string): Promise<readonly Record<string, unknown>[]>
 }
 
+/** A pooler that hands out its sessions at random passes one round of the test with a probability of at most 1 in 4. */
+const testRounds = 8
+const selectProcess = 'select pg_backend_pid() as id'
 const reconnectBaseMs = 50
 const reconnectMaxMs = 1_000
 /** The interval between liveness checks of the listening session, in milliseconds. */
@@ -55,15 +61,16 @@ const heartbeatMs = 5_000
 export class PostgresListener<Session = void> {
   readonly #options: ListenerOptions<Session>
   /** The current session, which may still be opening. It is reset to null as soon as the session ends. */
-  #current: Promise<Session> | null = null
-  #isDeliveryTested = false
+  #current: Promise<Session | null> | null
+  #hasPassedTest = false
 
   constructor(options: ListenerOptions<Session>) {
     this.#options = options
+    this.#current = options.delivery?.pooler === 'transaction' ? Promise.resolve(null) : null
   }
 
-  /** Resolves once a session is listening. If opening the session fails, the next call tries again. */
-  ready(): Promise<Session> {
+  /** Resolves once a session is listening, or with null if the caller must poll. After a failure, the next call tries again. */
+  ready(): Promise<Session | null> {
     this.#current ??= this.#open().catch((error: unknown) => {
       this.#current = null
       this.#options.lifetime.throwIfClosed()
@@ -72,7 +79,7 @@ export class PostgresListener<Session = void> {
     return this.#current
   }
 
-  async #open(): Promise<Session> {
+  async #open(): Promise<Session | null> {
     const { lifetime, timeoutMs, acquire, listen, onNotification, onLost } = this.#options
     lifetime.throwIfClosed()
     const connection = await acquire()
@@ -81,9 +88,13 @@ export class PostgresListener<Session = void> {
     session.onClose(() => connection.destroy())
     session.onClose(lifetime.onClose(end))
     connection.onLoss(end)
-    connection.client.on('notification', ({ payload = '' }) => onNotification(payload))
     let listening: Session
     try {
+      if (connection.serverInfo.pooled && !(await this.#canListen(connection))) {
+        end()
+        return null
+      }
+      connection.client.on('notification', ({ payload = '' }) => onNotification(payload))
       listening = await listen((text) => connection.script(text, 'call', timeoutMs))
       // The server may have closed the connection together with its last response.
       if (connection.lost !== null) throw connection.lost
@@ -100,25 +111,19 @@ export class PostgresListener<Session = void> {
       onLost?.()
       this.#scheduleReconnect(0)
     })
-    // A test that fails is repeated in the next session.
-    if (connection.serverInfo.pooled) detach(this.#testDelivery(connection, listening).catch(() => undefined))
     return listening
   }
 
-  async #testDelivery(connection: PostgresConnection, session: Session): Promise<void> {
+  /** Warns if the test fails. */
+  async #canListen(connection: PostgresConnection): Promise<boolean> {
     const { delivery, timeoutMs } = this.#options
-    if (delivery === undefined || this.#isDeliveryTested) return
-    const sent = randomUUID()
-    let hasArrived = false
-    connection.client.on('notification', ({ payload }) => (hasArrived ||= payload === sent))
-    await delivery.notify(sent, session)
-    // The server sends a pending notification before it finishes the next statement.
-    await connection.script('select 1', 'call', timeoutMs)
-    this.#isDeliveryTested = true
-    if (hasArrived) return
+    if (delivery === undefined) return true
+    this.#hasPassedTest ||= await testDelivery(connection, delivery, timeoutMs)
+    if (this.#hasPassedTest) return true
     const remedy = "Use a direct URL, or a pooler in session mode. To accept the delay without this warning, set pooler: 'transaction'."
     const message = `${delivery.consequence}, because a pooler in transaction mode drops notifications. ${remedy}`
     process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_POOLER' })
+    return false
   }
 
   /** Reconnects with backoff, and retries after any error. The error is reported only to callers of `ready()` during the failed attempt. */
@@ -128,4 +133,21 @@ export class PostgresListener<Session = void> {
       isWanted?.() === false ? undefined : this.ready().then(onReconnected, () => this.#scheduleReconnect(attempt + 1)),
     )
   }
+}
+
+/**
+ * Returns true if a notification reaches the connection. A LISTEN in a shared session cannot be reliably undone, because
+ * the pooler may not hand out that session again. So the test first looks for a shared session without leaving any state.
+ */
+async function testDelivery(connection: PostgresConnection, { send }: DeliveryTest, timeoutMs: number): Promise<boolean> {
+  const run = async (text: string): Promise<unknown> => (await connection.script(text, 'call', timeoutMs))[0]?.rows[0]?.['id']
+  for (let round = 0, own = await run(selectProcess); round < testRounds; round++)
+    if ((await run(selectProcess)) !== own || Number((await send(selectProcess))[0]?.['id']) === Number(own)) return false
+  const channel = `headrace_test_${randomUUID().replaceAll('-', '')}`
+  let hasArrived = false
+  connection.client.on('notification', (message) => (hasArrived ||= message.channel === channel))
+  await run(`listen ${channel}`)
+  // The server sends a pending notification before it finishes the next statement.
+  await send(`notify ${channel}`).finally(() => run('select 1').then(() => run(`unlisten ${channel}`)))
+  return hasArrived
 }

@@ -144,6 +144,49 @@ describe.skipIf(missing !== null)(`poolers and proxies${missing === null ? '' : 
     for (const warning of warnings) expect(warning).toContain('session mode')
   })
 
+  it.each([undefined, 'transaction'] as const)(
+    'waiters with the option %s take turns, and leave nothing in a shared session',
+    async (pooler) => {
+      captureWarnings(/HEADRACE_POOLER/)
+      const options = { url: poolers.transaction.url, pooler, timeoutMs }
+      // Neither a lease nor a wait ends during the test, so only polling finds the free lock.
+      const open = () => createLocks(postgresLocks(options), { ttlMs: 600_000, waitMs: 600_000 })
+      const [holder, locks] = [open(), open()]
+      const queue = createQueue({ engine: postgresQueue(options) })
+      onTestFinished(async () => void (await Promise.all([queue, holder, locks].map((each) => each.close()))))
+      const key = `turns-${pooler}`
+      await queue.declare(key)
+      await queue.consumer.run(key, () => undefined)
+      const admin = await acquire(direct)
+      const count = async (from: string) =>
+        Number((await admin.query(`select count(*) from ${from}`, [], 'call', timeoutMs)).rows[0]?.['count'])
+      const turns: number[] = []
+      const waits: Promise<unknown>[] = []
+      const lease = await holder.acquire(key)
+      const giveUp = new AbortController()
+      const abandoned = locks.acquire(key, { signal: giveUp.signal }).catch(() => 'abandoned')
+      await expect.poll(() => locks.counts.waiting, { timeout: timeoutMs }).toBe(1)
+      // A caller that asks again goes behind the others.
+      const takeTwice = async (caller: number) => {
+        for (let turn = 0; turn < 2; turn++) await locks.using(key, () => turns.push(caller))
+      }
+      waits.push(...[0, 1, 2].map(takeTwice))
+      await expect.poll(() => locks.counts.waiting, { timeout: timeoutMs }).toBe(4)
+      giveUp.abort()
+      expect(await abandoned).toBe('abandoned')
+      await lease.release()
+      await Promise.all(waits)
+      expect(turns).toEqual([0, 1, 2, 0, 1, 2])
+      expect(
+        await count(
+          "pg_locks where locktype = 'advisory' and mode = 'ExclusiveLock' and database = (select oid from pg_database where datname = current_database())",
+        ),
+      ).toBe(0)
+      const shared = await acquire(poolers.transaction.url)
+      expect((await shared.query('select pg_listening_channels()', [], 'call', timeoutMs)).rows).toEqual([])
+    },
+  )
+
   it.each(['direct', 'transaction'] as const)("the server enforces a queue's timeout, and a shared session keeps none: %s", async (way) => {
     const connectionString = way === 'direct' ? direct : poolers[way].url
     const client = new QueueClient({ settings: () => ({ connectionString }), schemas: {}, setUp: true, timeoutMs, connectionsMax: 2 })

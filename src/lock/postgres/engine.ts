@@ -2,7 +2,7 @@
  * The lock engine for PostgreSQL. The protocol is in `sql.ts`.
  *
  * A lock is written to disk before it is granted, so it survives a server crash. A pooler in transaction mode
- * supports neither LISTEN nor session-level locks. Behind it, a lock is still exclusive, but waiters depend on polling.
+ * supports neither LISTEN nor session-level locks. Behind it, a lock is still exclusive, but waiters poll (`polling-waiters.ts`).
  */
 import { randomBytes } from 'node:crypto'
 import type { Pool } from 'pg'
@@ -36,6 +36,7 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { CallBatcher, byHolder, byKey } from './call-batching.ts'
+import { PollingWaiters } from './polling-waiters.ts'
 import { lockStatements, lockTables, sharedLocks } from './sql.ts'
 
 export interface PostgresQuery {
@@ -135,6 +136,7 @@ class PostgresLockEngine implements LockEngine {
   readonly #acquisitions = new CallBatcher<AcquireCall, LockAnswer>(byKey, (calls) => this.#acquire(calls))
   readonly #extensions = new CallBatcher<ExtendCall, LockEnd>(byHolder, (calls) => this.#extend(calls))
   readonly #releases = new CallBatcher<ReleaseCall, LockEnd>(byHolder, (calls) => this.#release(calls))
+  readonly #pollingWaiters = new PollingWaiters()
   readonly #schemas: SchemaOptions
   readonly #timeoutMs: number
   readonly #waitersMax: number
@@ -191,8 +193,9 @@ class PostgresLockEngine implements LockEngine {
     this.#callPool = open(connectionsMax)
     this.#listenPool = open(1)
     const delivery = {
-      consequence: 'A caller that waits for a lock of postgresLocks gets it seconds late and out of turn, and may time out',
-      notify: (payload: string, session: string) => this.#query('testing its pooler', `notify headrace_lock_${session}, '${payload}'`),
+      pooler,
+      consequence: 'Callers that wait for a lock of postgresLocks poll for it, and processes do not take turns',
+      send: (text: string) => this.#query('testing its pooler', text),
     }
     this.#listener = new PostgresListener({
       lifetime: this.#lifetime,
@@ -200,7 +203,7 @@ class PostgresLockEngine implements LockEngine {
       acquire: () => this.#listenPool.acquire(),
       listen: listenAsWaiter,
       onNotification: (payload) => this.#onNotification(payload),
-      delivery: pooler === 'transaction' ? undefined : delivery,
+      delivery,
       onReconnected: () => this.#events?.gap(),
     })
   }
@@ -213,7 +216,8 @@ class PostgresLockEngine implements LockEngine {
     await this.#ready()
     this.#checkKey(request.key)
     const session = request.waitMs > 0 ? await this.#withTimeout('listening for locks', this.#listener.ready()) : '0'
-    return this.#acquisitions.add({ ...request, session })
+    if (session !== null) return this.#acquisitions.add({ ...request, session })
+    return this.#pollingWaiters.acquire(request, () => this.#acquisitions.add({ ...request, waitMs: 0, session: '0' }))
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
@@ -223,6 +227,7 @@ class PostgresLockEngine implements LockEngine {
   }
 
   async release(key: string, id: string): Promise<LockEnd> {
+    this.#pollingWaiters.remove(key, id)
     await this.#ready()
     this.#checkKey(key)
     return this.#releases.add({ key, id })

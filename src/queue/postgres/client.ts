@@ -83,8 +83,8 @@ export class QueueClient {
       this.#listenPool ??= this.#openPool('listen', 1)
       return this.#listenPool.acquire()
     }
-    const send = options.pooler === 'transaction' ? undefined : (text: string) => this.#execute(text, null)
-    this.#watchers = new Watchers(this.#lifetime, options.timeoutMs, acquire, send)
+    const delivery = { pooler: options.pooler, send: async (text: string) => (await this.#execute(text, null)).rows }
+    this.#watchers = new Watchers(this.#lifetime, options.timeoutMs, acquire, delivery)
   }
 
   get closed(): boolean {

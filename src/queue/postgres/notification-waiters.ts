@@ -4,7 +4,7 @@
  *
  * Invariant: if notifications may have been missed, all waiting callers are woken.
  */
-import { PostgresListener } from '../../connections/postgres/listener.ts'
+import { type DeliveryTest, PostgresListener } from '../../connections/postgres/listener.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { queueChannel } from './sql.ts'
@@ -13,12 +13,12 @@ export class Watchers {
   readonly #listener: PostgresListener
   readonly #waiting = new Map<string, Set<() => void>>()
 
-  /** `lifetime` is the lifetime of the queue engine. `send` runs SQL on another connection, to test the delivery behind a pooler. */
+  /** `lifetime` is the lifetime of the queue engine. */
   constructor(
     lifetime: Lifetime,
     timeoutMs: number,
     acquireConnection: () => Promise<PostgresConnection>,
-    send?: (text: string) => Promise<unknown>,
+    delivery?: Omit<DeliveryTest, 'consequence'>,
   ) {
     const wakeAll = (): void => {
       for (const waiting of this.#waiting.values()) for (const wake of waiting) wake()
@@ -31,10 +31,7 @@ export class Watchers {
         await sendInSession(`listen ${queueChannel}`)
       },
       onNotification: (payload) => this.#onNotification(payload),
-      delivery: send && {
-        consequence: 'A waiting consumer of postgresQueue gets a message up to a second late',
-        notify: (payload) => send(`notify ${queueChannel}, '${payload}'`),
-      },
+      delivery: delivery && { ...delivery, consequence: 'A waiting consumer of postgresQueue gets a message up to a second late' },
       isWanted: () => this.#waiting.size > 0,
       onLost: wakeAll,
       onReconnected: wakeAll,
