@@ -240,9 +240,9 @@ export interface Participant {
   decision(gid: string): Promise<Decision | null>
   /**
    * Stores an 'abort' decision unless the gid already has a decision, which the primary key enforces. Returns the
-   * decision that is in effect. Called only on home.
+   * decision that is in effect. Called only on home. `waitMs` is for an engine whose writers take turns, such as SQLite.
    */
-  decideAbort(gid: string, participants: readonly string[]): Promise<Decision>
+  decideAbort(gid: string, participants: readonly string[], waitMs?: number): Promise<Decision>
   /** Lists the decisions whose gid starts with `prefix`, oldest first. Called only on home. */
   decisions(prefix: string, limit: number): Promise<Decision[]>
   /**

@@ -18,6 +18,7 @@ import { protectNotedMarkers } from '../../home/servers/lost-batch-detector.ts'
 import { type Deployment, openDeployment } from '../../transaction/coordinator/deployment-databases.ts'
 import { type Doubt, listDoubts } from '../../transaction/coordinator/in-doubt.ts'
 import { gidPrefix, homeTag, parseGid, registeredHomeTag } from '../../transaction/coordinator/global-transaction-id.ts'
+import { deploymentOfKey } from '../../transaction/coordinator/registrations.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { type DatabaseFlags, type SpecifiedLog, resolveDatabases } from '../shell/database-arguments.ts'
 import { homeOptionsOf } from '../shell/app-home.ts'
@@ -196,7 +197,7 @@ async function requireLogInUse(log: SpecifiedLog, prepared: readonly string[], o
   }
 }
 
-const deploymentsOf = (found: readonly { readonly gid: string }[]): string[] => found.flatMap(({ gid }) => parseGid(gid)?.deployment ?? [])
+const deploymentsOf = (found: readonly { readonly gid: string }[]): string[] => found.flatMap(({ gid }) => deploymentOfKey(gid) ?? [])
 
 /**
  * Returns a stub with the same name as an unavailable participant. Every call fails immediately with the original

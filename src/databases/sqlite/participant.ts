@@ -130,10 +130,10 @@ export class SqliteParticipant implements Participant {
     return this.#file.read(({ committedTables }) => committedTables.decision(gid))
   }
 
-  async decideAbort(gid: string, participants: readonly string[]): Promise<Decision> {
+  async decideAbort(gid: string, participants: readonly string[], waitMs = callWaitMs): Promise<Decision> {
     const decision = await this.decision(gid)
     if (decision !== null) return decision
-    return this.#file.write(gid, callWaitMs, (systemTables) => {
+    return this.#file.write(gid, waitMs, (systemTables) => {
       const found = systemTables.decision(gid)
       if (found !== null) return found
       const abort: Decision = { gid, verdict: 'abort', participants: [...participants], decidedAt: Date.now() }

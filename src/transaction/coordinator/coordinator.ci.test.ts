@@ -295,7 +295,7 @@ describe('the commit protocol', () => {
       expect(tx.explain()).toMatchObject({ protocol: 'last-resource', commit: 'stock', prepare: ['orders', 'wallet'], waitsForDisk: 2 })
     })
     stop()
-    expect(events).toEqual(['none committed stock', 'one-phase committed stock+wallet', 'last-resource committed orders+wallet+stock'])
+    expect(events).toEqual(['none committed stock', 'one-phase committed stock+wallet', 'last-resource committed stock+orders+wallet'])
   })
 
   it('stores the decision in home, even if the transaction did not write to home', async () => {
@@ -471,7 +471,7 @@ describe('a decision that is stored outside the databases', () => {
     expect(receipt).toMatchObject({ decided: 'written', finished: true, plan: { protocol: 'two-phase', home: 'journal' } })
     expect(values(here)).toEqual([9, 9, 9])
     await here.coordinator.close()
-    expect(decidedGids(journal.rows)).toEqual([])
+    expect(journal.rows.size).toBe(0)
   })
 
   it('rolls back all branches when decide() fails', async () => {

@@ -131,8 +131,6 @@ class OpenCoordinator implements AppCoordinator {
   readonly #home: string | null
   readonly #dependencies: TransactionDependencies
   readonly #recovery: Recovery
-  /** Null in an app, whose databases record which home they belong to. */
-  readonly #registrations: Registrations | null
   readonly #slots: Semaphore
   readonly #random: () => number
   /** The running and queued transactions. Each deferred promise resolves when its transaction ends. */
@@ -154,7 +152,6 @@ class OpenCoordinator implements AppCoordinator {
     const phaseTwo = new PhaseTwo({ deployment, limits, clock, random, decisionCleaner, onDatabaseRecovered: () => this.#recovery.wake() })
     const gids = new GidSource({ deployment: deployment.name, node, epoch, ...(randomInt === undefined ? {} : { randomInt }) })
     const unconfirmedCommits = new UnconfirmedCommits(phaseTwo)
-    this.#registrations = isOfApp ? null : new Registrations(deployment, gids, clock, limits.timeoutMs)
     this.#dependencies = {
       deployment,
       limits,
@@ -163,6 +160,7 @@ class OpenCoordinator implements AppCoordinator {
       phaseTwo,
       decisionCleaner,
       unconfirmedCommits,
+      registrations: new Registrations(deployment, gids),
       stats: new StatsCollector(),
       live: new Set(),
     }
@@ -175,7 +173,6 @@ class OpenCoordinator implements AppCoordinator {
       phaseTwo,
       decisionCleaner,
       isRetired,
-      registrations: this.#registrations,
       live: this.#dependencies.live,
     })
     if (options.recovery ?? true) this.#recovery.start()
@@ -286,7 +283,7 @@ class OpenCoordinator implements AppCoordinator {
   }
 
   async #begin(options: BeginOptions, attempt: number): Promise<OpenTransaction> {
-    const { deployment, limits, phaseTwo, clock, gids } = this.#dependencies
+    const { deployment, limits, phaseTwo, clock, gids, registrations } = this.#dependencies
     const {
       databases: names = [...deployment.participants.keys()],
       epochs = [],
@@ -328,13 +325,13 @@ class OpenCoordinator implements AppCoordinator {
       throw cancellation.reason
     }
     const mayPrepare = home !== null && (names.length > 1 || deployment.isExternal(home))
-    const registrations = mayPrepare ? this.#registrations : null
-    const gid = home === null ? gids.next(noHomeTag) : (registrations?.nextGid(home) ?? gids.next(homeTag(home)))
+    const registeredGid = mayPrepare ? registrations.nextGid(home) : null
+    const gid = registeredGid ?? gids.next(home === null ? noHomeTag : homeTag(home))
     return new OpenTransaction(this.#dependencies, {
       names,
       gid,
       home,
-      register: registrations && (() => registrations.register(home as string, gid)),
+      needsRegistration: registeredGid !== null,
       epochs,
       statementTimeoutMs,
       lockTimeoutMs,

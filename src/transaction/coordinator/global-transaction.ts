@@ -30,6 +30,7 @@ import type { GidSource } from './global-transaction-id.ts'
 import type { CommitOptions, CommitReceipt, GlobalTransaction, PreparedTransaction } from '../global-transaction-contract.ts'
 import type { CoordinatorLimits } from './options.ts'
 import { type Plan, planCommit, type Protocol } from './commit-protocol-planner.ts'
+import type { Registrations } from './registrations.ts'
 import type { UnconfirmedCommits } from './unconfirmed-commits.ts'
 import type { Deployment } from './deployment-databases.ts'
 import type { Failure, StatsCollector } from './stats.ts'
@@ -43,6 +44,7 @@ export interface TransactionDependencies {
   readonly phaseTwo: PhaseTwo
   readonly decisionCleaner: DecisionCleaner
   readonly unconfirmedCommits: UnconfirmedCommits
+  readonly registrations: Registrations
   readonly stats: StatsCollector
   /** The gids of the transactions in progress in this coordinator. Recovery skips these transactions. */
   readonly live: Set<string>
@@ -52,8 +54,7 @@ export interface TransactionStart {
   readonly names: readonly string[]
   readonly gid: string
   readonly home: string | null
-  /** Stores the gid's registration (`registrations.ts`). Null if the gid needs none. */
-  readonly register: (() => Promise<unknown>) | null
+  readonly needsRegistration: boolean
   readonly epochs: readonly PartitionEpoch[]
   readonly statementTimeoutMs: number
   readonly lockTimeoutMs: number | undefined
@@ -94,7 +95,7 @@ export class OpenTransaction implements GlobalTransaction {
     const { gid, epochs, statementTimeoutMs, lockTimeoutMs } = start
     const branchStart = { gid, epochs, statementTimeoutMs, lockTimeoutMs, signal: this.#statementAbort.signal }
     this.#branches = new Branches(dependencies.deployment, branchStart, start.names, (name) =>
-      name === start.home && start.register !== null ? this.#registerEarly() : null,
+      name === start.home ? this.#registerEarly() : null,
     )
     dependencies.live.add(gid)
     start.cancellation.on(this.#onDeadline)
@@ -198,7 +199,7 @@ export class OpenTransaction implements GlobalTransaction {
           : `${this.home} stores the decision by itself: call commit() without decide.`
       return this.#fail(new HeadraceError('option-invalid', message), plan, [])
     }
-    if (plan.prepare.length > 0 && this.#start.register !== null) await this.#register().catch((error) => this.#fail(error, plan, []))
+    if (plan.prepare.length > 0) await this.#register()?.catch((error: unknown) => this.#fail(error, plan, this.#commitFailures(plan)))
     const isLogged = plan.prepare.length > 0 && this.#log?.beginDecision !== undefined
     const deciding = isLogged ? await this.#beginDecision<T>(plan) : decide
     await this.#prepare(plan)
@@ -240,19 +241,32 @@ export class OpenTransaction implements GlobalTransaction {
     return this.home !== null && this.#dependencies.deployment.isExternal(this.home) && this.#log?.beginDecision === undefined
   }
 
-  async #register(): Promise<void> {
-    if ((await this.cancellation.race(Promise.resolve(this.#start.register?.()))) === aborted) throw this.cancellation.reason
+  /** Returns null if there is nothing to wait for. */
+  #register(): Promise<void> | null {
+    const { needsRegistration, home, gid, statementTimeoutMs } = this.#start
+    const storing = needsRegistration ? this.#dependencies.registrations.register(home as string, gid, statementTimeoutMs) : null
+    if (storing === null) return null
+    const { signal } = this.#statementAbort
+    return withAbort(storing, signal).then(() => signal.throwIfAborted())
   }
 
   /**
    * Registers before the branch in home begins, because that branch may hold the last connection or SQLite's write lock.
-   * After a failure, the transaction can still commit in one phase.
+   * If home is busy, the branch fails as it would have by itself. After another failure, the transaction can still commit
+   * in one phase.
    */
-  async #registerEarly(): Promise<void> {
-    const { clock } = this.#dependencies
-    const deadline = clock.now() + this.#start.statementTimeoutMs
-    const isBusy = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'sql-busy'
-    while ((await this.#register().then(() => false, isBusy)) && !this.#statementAbort.signal.aborted && clock.now() < deadline);
+  #registerEarly(): Promise<void> | null {
+    const onError = (error: unknown): void => {
+      if (HeadraceError.is(error) && error.code === 'sql-busy') throw error
+    }
+    return this.#register()?.catch(onError) ?? null
+  }
+
+  #commitFailures({ commit, home }: Plan): Failure[] {
+    const committer = commit ?? home
+    return committer !== null && this.#dependencies.deployment.participants.has(committer)
+      ? [{ participant: committer, kind: 'commit' }]
+      : []
   }
 
   /**
@@ -299,7 +313,7 @@ export class OpenTransaction implements GlobalTransaction {
 
   /** Stores the decision to commit. Returns only when that decision is durable, and throws otherwise. */
   async #decide<T>(plan: Plan, decide: CommitOptions<T>['decide']): Promise<T | undefined> {
-    const { clock, deployment } = this.#dependencies
+    const { clock } = this.#dependencies
     // From this point on, the deadline no longer aborts the transaction.
     this.#start.cancellation.off(this.#onDeadline)
     const startedAt = clock.now()
@@ -313,9 +327,7 @@ export class OpenTransaction implements GlobalTransaction {
       else if (plan.home !== null) await (await this.#branches.begin(plan.home)).commit(decision)
       if (decide === undefined) this.#preparedOrCommitted.add(plan.commit ?? plan.home ?? '')
     } catch (error) {
-      const committer = plan.commit ?? plan.home
-      const failures: Failure[] =
-        committer !== null && deployment.participants.has(committer) ? [{ participant: committer, kind: 'commit' }] : []
+      const failures = this.#commitFailures(plan)
       const unknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
       if (!unknown) return this.#fail(decide === undefined ? await this.#explainRefusal(error) : error, plan, failures, true)
       // No branch is prepared, so home stores no decision that could be queried. Only the caller can check whether its own commit
@@ -394,7 +406,9 @@ export class OpenTransaction implements GlobalTransaction {
     const log = plan.home === null ? undefined : deployment.logs.get(plan.home)
     const verdict =
       log === undefined ? null : await phaseTwo.retryUntilDone(log.name, () => abortUnlessDecided(log, this.gid, plan.prepare))
-    if (verdict === null) return 'unknown'
+    // Recovery takes the branches over, and warns of the log.
+    if (verdict === 'wrong-log') this.#dependencies.live.delete(this.gid)
+    if (verdict === null || verdict === 'wrong-log') return 'unknown'
     if (verdict === 'lost') gids.renew()
     const ended = phaseTwo.finish({
       gid: this.gid,

@@ -40,7 +40,7 @@ import type { DecisionCleaner } from './decision-cleaner.ts'
 import { type GidParts, type GidSource, parseGid, retirementGid } from './global-transaction-id.ts'
 import { readVerdictFromMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { decideAbort, isWrongLog, type Registrations } from './registrations.ts'
+import { decideAbort, isWrongLog } from './registrations.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment-databases.ts'
 
@@ -82,7 +82,6 @@ export interface RecoveryDependencies {
   readonly gids: GidSource
   readonly phaseTwo: PhaseTwo
   readonly decisionCleaner: DecisionCleaner
-  readonly registrations: Registrations | null
   readonly live: ReadonlySet<string>
   readonly isRetired: (coordinator: GidParts) => boolean
 }
@@ -205,7 +204,6 @@ export class Recovery {
     for (const [gid, { listedBy }] of this.#observations)
       if (!pass.seen.has(gid) && !pass.unlisted.has(listedBy)) this.#observations.delete(gid)
     const unavailable = Object.keys(pass.away)
-    if (unavailable.length === 0) await this.#dependencies.registrations?.prune()
     if (this.#previouslyUnavailable.some((name) => !unavailable.includes(name))) this.wake()
     this.#previouslyUnavailable = unavailable
     const { resolved, heuristics, waiting, homeless, away, forgotten } = pass

@@ -5,13 +5,15 @@ import { temporaryFolder } from '../../../test/support/apps.ts'
 import { captureWarnings } from '../../../test/support/warnings.ts'
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { processClock } from '../clock.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
 import { createCoordinator } from './coordinator.ts'
+import { registrationKeyOf } from './registrations.ts'
 import { GidSource, blockOf, parseGid } from './global-transaction-id.ts'
 
 const minute = 60_000
+const hour = 60 * minute
 const newStore = (name: string): MemoryStore => new MemoryStore(name, { item: { key: 'id' } })
+const newFile = () => sqlite('home', { file: join(temporaryFolder(), 'home.sqlite'), schema: 'create table item (id integer primary key)' })
 const registrationsIn = (store: MemoryStore): string[] => [...store.decisions.keys()].filter((key) => parseGid(key) === null)
 
 class World {
@@ -44,7 +46,6 @@ class World {
       ],
       home: 'home',
       recovery: false,
-      clock: { ...processClock, now: () => performance.now() + this.#elapsedMs },
       ...{ graceMs: 0, retriesMax: 0, phase2WaitMs: 0, closeTimeoutMs: 0 },
     })
     onTestFinished(() => coordinator.close())
@@ -84,8 +85,6 @@ describe('recovery', () => {
 
   it('stops in a new SQLite file', async () => {
     const world = new World()
-    const newFile = () =>
-      sqlite('home', { file: join(temporaryFolder(), 'home.sqlite'), schema: 'create table item (id integer primary key)' })
     const gid = await world.write(await world.open(newFile(), 'after-decision'))
     await expectRefusal(await world.open(newFile()), gid)
   })
@@ -101,28 +100,54 @@ describe('recovery', () => {
     await expectRefusal(await world.open(backup), await world.write(coordinator))
   })
 
-  it('deletes the registrations of crashed coordinators, except while a branch needs them', async () => {
+  it('is left an unconfirmed commit whose home has been restored', async () => {
     const world = new World()
-    await world.write(await world.open(world.home))
-    await world.write(await world.open(world.home, 'after-decision'))
-    await expect.poll(() => world.wallet.prepared.size).toBe(1)
-    const waiting = await createCoordinator({
-      deployment: 'shop',
-      databases: [world.home, world.wallet].map((store) => new MemoryParticipant(store.name, store, { tables: {} })),
-      recovery: false,
-      graceMs: 60 * minute,
-    })
-    onTestFinished(() => waiting.close())
-    world.pass(61 * minute)
-    await waiting.recover()
-    expect(registrationsIn(world.home)).toHaveLength(1)
-    await world.write(await world.open(world.home))
-    await (await world.open(world.home)).recover()
-    expect(registrationsIn(world.home)).toEqual([expect.not.stringContaining(blockOf([...world.wallet.markers.keys()][0] as string))])
+    // The commit succeeds, but its response is lost, and home then comes back without any decision.
+    let hasCommitted = false
+    const fault = (call: string) => {
+      if (hasCommitted) world.home.decisions.clear()
+      if (hasCommitted) world.home.markers.clear()
+      hasCommitted ||= call === 'commit'
+      return call === 'commit' ? ('lost-after' as const) : null
+    }
+    const coordinator = await world.open(new MemoryParticipant('home', world.home, { tables: {}, fault }))
+    await expect(world.write(coordinator)).rejects.toMatchObject({ code: 'transaction-unknown' })
+    await expectRefusal(coordinator, [...world.wallet.prepared.keys()][0] as string)
   })
 })
 
 describe('a coordinator', () => {
+  it('deletes the registrations of crashed coordinators after the longest timeout, unless a branch needs them', async () => {
+    const world = new World()
+    const finished = await world.write(await world.open(world.home))
+    await expect.poll(() => world.wallet.prepared.size).toBe(0)
+    const inDoubt = await world.write(await world.open(world.home, 'after-decision'))
+    const coordinator = await world.open(world.home)
+    world.pass(24 * hour)
+    const young = await world.write(coordinator)
+    await coordinator.doubts()
+    expect(registrationsIn(world.home)).toContain(registrationKeyOf(finished))
+    world.pass(2 * hour)
+    const latest = await world.write(coordinator)
+    await expect.poll(() => registrationsIn(world.home)).toEqual([inDoubt, young, latest].map(registrationKeyOf))
+  })
+
+  it('waits for a busy SQLite home only as long as a statement may, and rolls back without waiting for it', async () => {
+    const world = new World()
+    const coordinator = await world.open(newFile())
+    await using holder = await coordinator.begin({ databases: ['home'] })
+    await holder.database('home').insertMany('item', [{ id: 0 }])
+    await using impatient = await coordinator.begin({ statementTimeoutMs: 20 })
+    await expect(impatient.database('home').insertMany('item', [{ id: 1 }])).rejects.toMatchObject({ code: 'sql-busy' })
+    const failing = coordinator.transaction({ statementTimeoutMs: hour, timeoutMs: hour }, async (tx) => {
+      await Promise.all([tx.database('home').insertMany('item', [{ id: 1 }]), Promise.reject(new Error('sold out'))])
+    })
+    await expect(failing).rejects.toThrow('sold out')
+    const waiting = world.write(coordinator)
+    await holder.commit()
+    await waiting
+  })
+
   it('registers once a minute, and not at all for transactions on one database', async () => {
     const world = new World()
     const coordinator = await world.open(world.home)
@@ -141,6 +166,7 @@ describe('a coordinator', () => {
     const coordinator = await world.open(home, 'after-decision')
     await expect(world.write(coordinator)).rejects.toMatchObject({ code: 'engine-unavailable' })
     expect(world.wallet.prepared.size).toBe(0)
+    expect(coordinator.stats().callerAborts).toBe(0)
     await coordinator.transaction({}, (tx) => tx.database('home').insertMany('item', [{ id: 0 }]))
     expect(world.home.rows('item')).toEqual([{ id: 0 }])
   })

@@ -7,26 +7,33 @@
  * that registration decides nothing for the gid. A copy of the log that is a minute older than the transaction is
  * therefore a wrong log too.
  *
- * A registration is stored as an abort decision, under a key that is no gid. Its list of participants begins with its
- * time, because a log of the user need not report `decidedAt`. Recovery deletes a registration after an hour, unless a
- * branch of its block is prepared. Deleting it too early only makes recovery stop, so no guarantee depends on a clock.
+ * A registration is stored as an abort decision, under a key that is no gid. Any coordinator deletes it after 25 hours,
+ * unless a branch of its block is prepared. Deleting it too early only makes recovery stop, so no guarantee depends on a clock.
+ *
+ * A log in which the caller stores the decisions gets no registrations, because the caller's own transaction may have locked it.
  */
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
+import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { TransactionClock } from '../clock.ts'
 import type { Deployment } from './deployment-databases.ts'
 import { blockOf, type GidSource, parseGid, registeredHomeTag } from './global-transaction-id.ts'
 
 const blockMs = 60_000
-const retentionMs = 3_600_000
-const pruneEveryMs = 600_000
-const pruneRowsMax = 10_000
+/** An hour more than the longest `timeoutMs`. */
+const retentionMs = 25 * 3_600_000
+/** The retention of a registration that names a database which this coordinator does not have, and so cannot check. */
+const foreignRetentionMs = 30 * 24 * 3_600_000
+const pruneRowsMax = 1_000
 const cachedMax = 100
 /** No deployment's name begins with a digit. */
 const keyPrefix = '0_'
 
 export const registrationKeyOf = (gid: string): string => keyPrefix + blockOf(gid)
+
+/** Returns the deployment of a gid or of a registration's key, or undefined for any other text. */
+export const deploymentOfKey = (key: string): string | undefined =>
+  key.startsWith(keyPrefix) ? key.split('_')[1] : parseGid(key)?.deployment
 
 export const isWrongLog = (error: unknown): error is HeadraceError => HeadraceError.is(error) && error.code === 'decision-log-differs'
 
@@ -51,62 +58,58 @@ export async function decideAbort(log: DecisionLog, gid: string, participants: r
 export class Registrations {
   readonly #deployment: Deployment
   readonly #gids: GidSource
-  readonly #clock: TransactionClock
-  readonly #retentionMs: number
-  readonly #tags: ReadonlyMap<string, string>
-  /** By key. A registration that has failed is removed. */
-  readonly #stored = new Map<string, Promise<unknown>>()
-  #blockStartedAt: number
-  #prunedAt = -Infinity
+  /** The home tags of the logs that get registrations, by name. */
+  readonly #tags = new Map<string, string>()
+  readonly #storedKeys = new Set<string>()
+  /** By the wall clock, which also advances while the machine is suspended. */
+  #blockStartedAt = Date.now()
 
-  constructor(deployment: Deployment, gids: GidSource, clock: TransactionClock, timeoutMs: number) {
+  constructor(deployment: Deployment, gids: GidSource) {
     this.#deployment = deployment
     this.#gids = gids
-    this.#clock = clock
-    this.#retentionMs = retentionMs + timeoutMs
-    this.#tags = new Map([...deployment.logs.keys()].map((name) => [name, registeredHomeTag(name)]))
-    this.#blockStartedAt = clock.now()
+    for (const [name, log] of deployment.logs)
+      if (!deployment.isExternal(name) || log.beginDecision !== undefined) this.#tags.set(name, registeredHomeTag(name))
   }
 
-  /** Returns a new gid that is decided in `home`. Pass it to `register` before one of its branches is prepared. */
-  nextGid(home: string): string {
-    const now = this.#clock.now()
-    if (now - this.#blockStartedAt >= blockMs) {
+  /** Returns a new gid that must be registered before it is prepared. Returns null if `home` gets no registrations. */
+  nextGid(home: string): string | null {
+    const tag = this.#tags.get(home)
+    if (tag === undefined) return null
+    const now = Date.now()
+    if (Math.abs(now - this.#blockStartedAt) >= blockMs) {
       this.#gids.endBlock()
       this.#blockStartedAt = now
     }
-    return this.#gids.next(this.#tags.get(home) as string)
+    return this.#gids.next(tag)
   }
 
-  register(home: string, gid: string): Promise<unknown> {
+  /** Returns null if the registration is known to be stored. `waitMs` limits the wait for SQLite's write lock. */
+  register(home: string, gid: string, waitMs: number): Promise<void> | null {
     const key = registrationKeyOf(gid)
-    let stored = this.#stored.get(key)
-    if (stored !== undefined) return stored
+    return this.#storedKeys.has(key) ? null : this.#store(this.#deployment.logs.get(home) as DecisionLog, key, waitMs)
+  }
+
+  async #store(log: DecisionLog, key: string, waitMs: number): Promise<void> {
     const names = [...this.#deployment.participants.values()].filter((each) => each.canPrepare).map((each) => each.name)
-    const store = async (): Promise<unknown> => this.#deployment.logs.get(home)?.decideAbort(key, [String(Date.now()), ...names])
-    stored = store()
-    stored.catch(() => this.#stored.delete(key))
-    this.#stored.set(key, stored)
-    dropOldest(this.#stored, cachedMax)
-    return stored
+    const { decidedAt } = await log.decideAbort(key, names, waitMs).catch((error: unknown) => {
+      // The transaction itself has prepared nothing, so its result is known.
+      const isUnknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
+      throw isUnknown ? new HeadraceError('engine-unavailable', `'${log.name}' has not confirmed a write.`, { cause: error }) : error
+    })
+    if (this.#storedKeys.has(key)) return
+    this.#storedKeys.add(key)
+    dropOldest(this.#storedKeys, cachedMax)
+    detach(this.#prune(log, decidedAt).catch(() => undefined))
   }
 
-  /** Deletes the old registrations of all coordinators of the deployment, if that is due. Never rejects. */
-  async prune(): Promise<void> {
-    if (this.#clock.now() - this.#prunedAt < pruneEveryMs) return
-    this.#prunedAt = this.#clock.now()
-    await Promise.allSettled([...this.#deployment.logs.values()].map((log) => this.#pruneLog(log)))
-  }
-
-  async #pruneLog(log: DecisionLog): Promise<void> {
+  /** `now` comes from the log, like the times that it is compared with. */
+  async #prune(log: DecisionLog, now: number): Promise<void> {
     const { participants, prefix } = this.#deployment
     const old = (await log.decisions(keyPrefix + prefix, pruneRowsMax)).filter(
-      ({ participants: [time, ...names] }) =>
-        Number(time) < Date.now() - this.#retentionMs && names.every((name) => participants.has(name)),
+      (each) => now - each.decidedAt > (each.participants.every((name) => participants.has(name)) ? retentionMs : foreignRetentionMs),
     )
     if (old.length === 0) return
-    const names = new Set(old.flatMap((each) => each.participants.slice(1)))
-    const prepared = await Promise.all([...names].map((name) => this.#deployment.participant(name).prepared(prefix)))
+    const prepared = await Promise.all([...participants.values()].filter((each) => each.canPrepare).map((each) => each.prepared(prefix)))
     const needed = new Set(prepared.flat().map(({ gid }) => registrationKeyOf(gid)))
     await log.forget(old.map(({ gid }) => gid).filter((key) => !needed.has(key)))
   }

@@ -14,9 +14,9 @@ const resultsMax = 10_000
 /**
  * The result of querying home for a decision. 'lost' means that another process has marked this incarnation (instance)
  * of the coordinator as retired, and may have deleted the decision since. In that case, a missing decision does not
- * prove a rollback.
+ * prove a rollback. 'wrong-log' means that home has lost or never had the transaction's registration.
  */
-export type Verdict = 'commit' | 'abort' | 'lost'
+export type Verdict = 'commit' | 'abort' | 'lost' | 'wrong-log'
 
 /**
  * Stores the decision 'abort' unless a decision already exists, and returns the decision that applies. The first insert
@@ -25,13 +25,12 @@ export type Verdict = 'commit' | 'abort' | 'lost'
 export async function abortUnlessDecided(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Verdict> {
   const parts = parseGid(gid)
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
-  const decision = await decideAbort(log, gid, participants).catch((error: unknown) => (isWrongLog(error) ? error : Promise.reject(error)))
-  if (!isWrongLog(decision) && decision.verdict === 'commit') return 'commit'
+  const decision = await decideAbort(log, gid, participants).catch((error: unknown) => (isWrongLog(error) ? null : Promise.reject(error)))
+  if (decision === null) return 'wrong-log'
+  if (decision.verdict === 'commit') return 'commit'
   // Read the decision first, and only then check whether the coordinator's incarnation (instance) is marked as retired. Recovery
   // marks another incarnation as retired before it deletes any of that incarnation's decisions.
-  if ((await log.decision(retirementGid(parts))) !== null) return 'lost'
-  if (isWrongLog(decision)) throw decision
-  return 'abort'
+  return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
 }
 
 export class UnconfirmedCommits {

@@ -47,7 +47,7 @@ describe.skipIf(missing !== null)(`recovery with a log in etcd${missing === null
     }
     /** Leaves both branches of row 1 prepared, as a coordinator does that dies before or after its decision. */
     const crash = async (log: DecisionLog, gid: string, isDecided: boolean): Promise<void> => {
-      if (gid === gids.current) await log.decideAbort(registrationKeyOf(gid), [String(Date.now()), ...names])
+      if (gid === gids.current) await log.decideAbort(registrationKeyOf(gid), names)
       const commit = await log.beginDecision?.(gid)
       for (const database of databases) {
         const branch = await database.begin({ gid, statementTimeoutMs: 20_000 })
