@@ -31,6 +31,9 @@ const writeStampSql = (stamp: string): string => `do $stamp$ declare object oid;
 end if;
 exception when unique_violation or feature_not_supported then null;
 when insufficient_privilege or invalid_schema_name then
+  if not has_function_privilege('lo_create(oid)', 'execute') then
+    ${raise(`The account may create neither a function nor a large object, so dropped tables would go unnoticed. Grant it CREATE on the app's schema, or EXECUTE on lo_create.`)}
+  end if;
   object := lo_create(0);
   execute format('comment on large object %s is %L', object, ${objectCommentSql(stamp)});
   -- pg_dump fails on a large object that it may not read.

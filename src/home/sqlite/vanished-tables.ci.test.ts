@@ -1,5 +1,5 @@
 /** Drops Headrace's tables from SQLite files, as `drizzle-kit push` does. */
-import { copyFileSync, rmSync } from 'node:fs'
+import { copyFileSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -136,6 +136,17 @@ describe('a home in a file', () => {
     tamper(dataDir, 'bank', 'vacuum')
     await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
     await startOver(bankIn(dataDir).app)
+    expect(await pay(dataDir)).toBe(200)
+  })
+
+  it('is refused without its tables after the user has replaced its application_id, but a new file is not', async () => {
+    const dataDir = await usedFolder()
+    const [file, seed] = [join(dataDir, 'bank.sqlite'), join(dataDir, 'seed')]
+    tamper(dataDir, 'bank', 'pragma application_id = 7')
+    dropTables(dataDir)
+    copyFileSync(file, seed)
+    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
+    renameSync(seed, file)
     expect(await pay(dataDir)).toBe(200)
   })
 })

@@ -3,9 +3,10 @@
  *
  * The evidence is the *stamp*, a value of `application_id` in the file's header. The stamp commits together with home's
  * tables, is part of every copy, and ends with the file. A file that has an `application_id` of its own keeps that value.
- * Its stamp is an empty file next to it, which is created after home's tables have committed.
+ * For such a file, the *stamp file* next to it counts instead. That file is written after home's tables have committed, and
+ * names the inode and birth time of home's file, so that it does not apply to a new file at the same path.
  */
-import { existsSync, rmSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, statSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
 import { writeFile } from '../../std/os/private-files.ts'
@@ -21,17 +22,26 @@ const applicationIdOf = (database: DatabaseSyncInstance): unknown => database.pr
 
 const stampFileOf = (database: DatabaseSyncInstance): string => `${database.location()}.stamp`
 
+function identityOf(database: DatabaseSyncInstance): string {
+  const { ino, birthtimeNs } = statSync(String(database.location()), { bigint: true })
+  return `${ino} ${birthtimeNs}`
+}
+
+const hasStampFile = (database: DatabaseSyncInstance): boolean =>
+  existsSync(stampFileOf(database)) && readFileSync(stampFileOf(database), 'utf8') === identityOf(database)
+
 export function hasStamp(database: DatabaseSyncInstance): boolean {
   const id = applicationIdOf(database)
-  return id === stamp || (id !== 0 && existsSync(stampFileOf(database)))
+  return id === stamp || (id !== 0 && hasStampFile(database))
 }
 
 export function writeStamp(database: DatabaseSyncInstance): void {
   if (applicationIdOf(database) === 0) database.exec(`pragma application_id = ${stamp}`)
 }
 
+/** Every home gets a stamp file, because the user may set an `application_id` at any time. */
 export function writeStampFile(database: DatabaseSyncInstance): void {
-  if (!hasStamp(database)) writeFile(stampFileOf(database), '')
+  if (!hasStampFile(database)) writeFile(stampFileOf(database), identityOf(database), String(database.location()))
 }
 
 const tablesIn = (database: DatabaseSyncInstance): string[] =>
