@@ -60,7 +60,13 @@ export type LockAnswer =
    * The request is waiting in the lock's queue. `endsInMs` is the time until the earliest blocking lease expires,
    * unless that lease is extended.
    */
-  | { readonly state: 'queued'; readonly endsInMs: number; readonly tokenBefore: number }
+  | {
+      readonly state: 'queued'
+      readonly endsInMs: number
+      readonly tokenBefore: number
+      /** True if no notification will report the grant. */
+      readonly mustPoll?: boolean
+    }
   /** The lock is not free, and the request was not queued. */
   | { readonly state: 'refused'; readonly endsInMs: number; readonly tokenBefore: number }
   /** The key's queue is full: it already has `waitersMax` waiters. */

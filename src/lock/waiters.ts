@@ -261,13 +261,17 @@ export class Waiters {
         // their notifications too.
         if (waiter.queued) this.#requestAll(waiter.request.key)
         return
-      case 'queued':
+      case 'queued': {
+        const hasNewHolder = result.tokenBefore > (this.#keys.get(waiter.request.key)?.mark.token ?? Infinity)
         waiter.requestedAt = sentAt
         waiter.tokenBefore = result.tokenBefore
         this.#markQueued(waiter, result.endsInMs)
         this.mark(waiter.request.key, result.tokenBefore, sentAt)
-        if (waiter.mustRequestAgain) detach(this.#request(waiter))
+        // The new holder may be a younger waiter of this process, if that waiter was ahead in the engine's queue.
+        if (result.mustPoll === true && hasNewHolder) this.#requestAll(waiter.request.key)
+        else if (waiter.mustRequestAgain) detach(this.#request(waiter))
         return
+      }
       default:
         this.#reject(waiter, refusalError(waiter.request, result))
         // The engine may still execute an earlier request that got no response.
@@ -332,7 +336,7 @@ export class Waiters {
   }
 
   #requestAll(key: string): void {
-    for (const waiter of this.#keys.get(key)?.waiters ?? []) detach(this.#request(waiter))
+    for (const waiter of this.#keys.get(key)?.waiters ?? []) if (!waiter.isRequesting) detach(this.#request(waiter))
   }
 
   async #confirm(waiter: Waiter, token: number): Promise<void> {

@@ -54,8 +54,10 @@ const regclassSql = (table: string): string =>
  * any account can read.
  */
 export function postgresRecord(tables: Tables): VersionRecord {
-  if (tables.record !== undefined) return tables.record
-  const { name } = versionNoteTable(tables)
+  return tables.record ?? commentRecord(versionNoteTable(tables).name)
+}
+
+export function commentRecord(name: string): VersionRecord {
   return {
     table: name,
     read: `coalesce(substring(obj_description(${regclassSql(name)}, 'pg_class') from '^headrace version ([0-9]+)')::integer, 1)`,

@@ -149,7 +149,7 @@ describe.skipIf(missing !== null)(`poolers and proxies${missing === null ? '' : 
     async (pooler) => {
       captureWarnings(/HEADRACE_POOLER/)
       const options = { url: poolers.transaction.url, pooler, timeoutMs }
-      // Neither a lease nor a wait ends during the test, so only polling finds the free lock.
+      // Neither a lease nor a wait ends during the test, so only polling finds a grant.
       const open = () => createLocks(postgresLocks(options), { ttlMs: 600_000, waitMs: 600_000 })
       const [holder, locks] = [open(), open()]
       const queue = createQueue({ engine: postgresQueue(options) })
@@ -163,20 +163,13 @@ describe.skipIf(missing !== null)(`poolers and proxies${missing === null ? '' : 
       const turns: number[] = []
       const waits: Promise<unknown>[] = []
       const lease = await holder.acquire(key)
-      const giveUp = new AbortController()
-      const abandoned = locks.acquire(key, { signal: giveUp.signal }).catch(() => 'abandoned')
-      await expect.poll(() => locks.counts.waiting, { timeout: timeoutMs }).toBe(1)
-      // A caller that asks again goes behind the others.
-      const takeTwice = async (caller: number) => {
-        for (let turn = 0; turn < 2; turn++) await locks.using(key, () => turns.push(caller))
+      for (let turn = 0; turn < 6; turn++) {
+        waits.push((turn % 2 === 0 ? locks : holder).using(key, () => turns.push(turn)))
+        await expect.poll(() => locks.counts.waiting + holder.counts.waiting, { timeout: timeoutMs }).toBe(turn + 1)
       }
-      waits.push(...[0, 1, 2].map(takeTwice))
-      await expect.poll(() => locks.counts.waiting, { timeout: timeoutMs }).toBe(4)
-      giveUp.abort()
-      expect(await abandoned).toBe('abandoned')
       await lease.release()
       await Promise.all(waits)
-      expect(turns).toEqual([0, 1, 2, 0, 1, 2])
+      expect(turns).toEqual([0, 1, 2, 3, 4, 5])
       expect(
         await count(
           "pg_locks where locktype = 'advisory' and mode = 'ExclusiveLock' and database = (select oid from pg_database where datname = current_database())",
@@ -186,6 +179,25 @@ describe.skipIf(missing !== null)(`poolers and proxies${missing === null ? '' : 
       expect((await shared.query('select pg_listening_channels()', [], 'call', timeoutMs)).rows).toEqual([])
     },
   )
+
+  it('a polling waiter finds its grant although an older waiter of its process has lost its place', async () => {
+    const options = { url: poolers.transaction.url, pooler: 'transaction', timeoutMs } as const
+    const locks = createLocks(postgresLocks(options), { ttlMs: 600_000, waitMs: 600_000 })
+    onTestFinished(() => locks.close())
+    const lease = await locks.acquire('overtaken')
+    const turns: string[] = []
+    const waits = []
+    for (const name of ['older', 'younger']) {
+      waits.push(locks.using('overtaken', () => turns.push(name)))
+      await expect.poll(() => locks.counts.waiting, { timeout: timeoutMs }).toBe(waits.length)
+    }
+    const moveBack =
+      'update headrace.headrace_lock_waiter set seq = default where seq = (select min(seq) from headrace.headrace_lock_waiter)'
+    await (await acquire(direct)).script(moveBack, 'call', timeoutMs)
+    await lease.release()
+    await Promise.all(waits)
+    expect(turns).toEqual(['younger', 'older'])
+  })
 
   it.each(['direct', 'transaction'] as const)("the server enforces a queue's timeout, and a shared session keeps none: %s", async (way) => {
     const connectionString = way === 'direct' ? direct : poolers[way].url

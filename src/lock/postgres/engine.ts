@@ -2,7 +2,7 @@
  * The lock engine for PostgreSQL. The protocol is in `sql.ts`.
  *
  * A lock is written to disk before it is granted, so it survives a server crash. A pooler in transaction mode
- * supports neither LISTEN nor session-level locks. Behind it, a lock is still exclusive, but waiters poll (`polling-waiters.ts`).
+ * supports neither LISTEN nor session-level locks. Behind it, waiters keep their place in the queue, and poll.
  */
 import { randomBytes } from 'node:crypto'
 import type { Pool } from 'pg'
@@ -36,7 +36,6 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { CallBatcher, byHolder, byKey } from './call-batching.ts'
-import { PollingWaiters } from './polling-waiters.ts'
 import { lockStatements, lockTables, sharedLocks } from './sql.ts'
 
 export interface PostgresQuery {
@@ -96,6 +95,8 @@ const optionNames = [
   'durable',
   'tokenMemoryMs',
 ]
+/** Without a listening session, a waiter is told that the lock may be free after this many milliseconds. It then asks again. */
+const pollMs = 10
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
 /**
@@ -119,7 +120,7 @@ export function postgresLocks(options: PostgresLocksOptions): LockEngine {
   return new PostgresLockEngine(options)
 }
 
-/** A request to acquire a lock. `session` identifies the session that listens for the grant, and is '0' if the request does not wait. */
+/** A request to acquire a lock. `session` identifies the session that listens for the grant, and is '0' if there is none. */
 type AcquireCall = LockRequest & { readonly session: string }
 type ExtendCall = { readonly key: string; readonly id: string; readonly token: number; readonly ttlMs: number }
 type ReleaseCall = { readonly key: string; readonly id: string }
@@ -136,7 +137,6 @@ class PostgresLockEngine implements LockEngine {
   readonly #acquisitions = new CallBatcher<AcquireCall, LockAnswer>(byKey, (calls) => this.#acquire(calls))
   readonly #extensions = new CallBatcher<ExtendCall, LockEnd>(byHolder, (calls) => this.#extend(calls))
   readonly #releases = new CallBatcher<ReleaseCall, LockEnd>(byHolder, (calls) => this.#release(calls))
-  readonly #pollingWaiters = new PollingWaiters()
   readonly #schemas: SchemaOptions
   readonly #timeoutMs: number
   readonly #waitersMax: number
@@ -194,7 +194,7 @@ class PostgresLockEngine implements LockEngine {
     this.#listenPool = open(1)
     const delivery = {
       pooler,
-      consequence: 'Callers that wait for a lock of postgresLocks poll for it, and processes do not take turns',
+      consequence: 'Callers that wait for a lock of postgresLocks must poll for it, which is slower',
       send: (text: string) => this.#query('testing its pooler', text),
     }
     this.#listener = new PostgresListener({
@@ -216,8 +216,10 @@ class PostgresLockEngine implements LockEngine {
     await this.#ready()
     this.#checkKey(request.key)
     const session = request.waitMs > 0 ? await this.#withTimeout('listening for locks', this.#listener.ready()) : '0'
-    if (session !== null) return this.#acquisitions.add({ ...request, session })
-    return this.#pollingWaiters.acquire(request, () => this.#acquisitions.add({ ...request, waitMs: 0, session: '0' }))
+    const answer = await this.#acquisitions.add({ ...request, session: session ?? '0' })
+    return session === null && answer.state === 'queued'
+      ? { ...answer, endsInMs: Math.min(answer.endsInMs, pollMs), mustPoll: true }
+      : answer
   }
 
   async extend(key: string, id: string, token: number, ttlMs: number): Promise<LockEnd> {
@@ -227,7 +229,6 @@ class PostgresLockEngine implements LockEngine {
   }
 
   async release(key: string, id: string): Promise<LockEnd> {
-    this.#pollingWaiters.remove(key, id)
     await this.#ready()
     this.#checkKey(key)
     return this.#releases.add({ key, id })
@@ -349,12 +350,11 @@ class PostgresLockEngine implements LockEngine {
           `PostgreSQL has no functions for locks in the schema ${schema}: run postgresLocksSql('${schema}') in a migration, or leave setUp on.`,
         )
       await this.#query('creating its tables', script(this.#timeoutMs))
-    } else if (version !== lastVersion(tables)) {
-      if (!this.#setsUp || version > lastVersion(tables)) throw versionRefusal(tables, 'PostgreSQL', version)
-      await this.#query('upgrading its tables', script(this.#timeoutMs))
-    } else if (row['outdated'] === true && this.#setsUp) {
-      // The first version of the SQL functions works, but may grant a lock to a disconnected waiter. Ignore a failure to replace
-      // the functions, because only the role that owns them can do so.
+    } else if (version > lastVersion(tables)) {
+      throw versionRefusal(tables, 'PostgreSQL', version)
+    } else if (version < lastVersion(tables) && this.#setsUp) {
+      // Older SQL functions work, but may grant a lock to a disconnected waiter, or forget the place of a polling waiter. Ignore
+      // a failure to replace the functions, because only the role that owns them can do so.
       await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
     }
     const prune = (): Promise<unknown> => this.#query('pruning locks', this.#statements.prune, [this.#tokenMemoryMs, pruneRowsMax])

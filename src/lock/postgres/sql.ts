@@ -8,14 +8,14 @@
  * A waiting client has one listening session, which holds an advisory lock on the client's number. If another session
  * can acquire that advisory lock, the client has stopped listening, and its waiter is skipped. (`NOTIFY` does not
  * report whether a session is listening.) `NOTIFY` is delivered at commit, so a woken waiter sees the change that woke
- * it.
+ * it. A client without a session has the number 0. It polls, and counts as alive until the end of its wait.
  *
  * All times come from the server's clock. A token is the server's time in microseconds, or the last token plus one if
  * that is higher.
  */
-import { postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
+import { commentRecord, postgresRecord, postgresScript, stepLocks } from '../../connections/postgres/migration-steps.ts'
 import { guardedScript, type SharedTables } from '../../connections/postgres/queue-and-lock-schema.ts'
-import type { Tables } from '../../connections/migration-steps.ts'
+import type { Tables, VersionRecord } from '../../connections/migration-steps.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
 
 /**
@@ -58,10 +58,21 @@ create table if not exists ${s}.headrace_lock_waiter (
 );
 `,
       },
+      { version: 2, sql: '' },
     ],
+    record: versionRecord(s),
     functions: functions(s),
     remedy: `Run postgresLocksSql('${schema}') in a migration, as the owner of the tables: it upgrades them in place.`,
   }
+}
+
+/**
+ * Step 2 changes only a function, with which older releases work. They would refuse a higher version in the comment of the
+ * first table, so that step is recorded on another table.
+ */
+function versionRecord(s: string): VersionRecord {
+  const [first, other] = [commentRecord(`${s}.headrace_lock`), commentRecord(`${s}.headrace_lock_waiter`)]
+  return { ...first, read: `greatest(${first.read}, ${other.read})`, write: (version) => (version === 2 ? other : first).write(version) }
 }
 
 /**
@@ -104,7 +115,7 @@ begin
   loop
     select * into w from ${s}.headrace_lock_waiter where key = p_key order by seq limit 1;
     exit when not found;
-    if w.deadline > stamp and not pg_try_advisory_xact_lock_shared(w.client) then
+    if w.deadline > stamp and (w.client = 0 or not pg_try_advisory_xact_lock_shared(w.client)) then
       exit when taken + w.permits > l.capacity;
       l.token := greatest(l.token + 1, us);
       taken := taken + w.permits;
@@ -138,7 +149,7 @@ begin
   if p_floor > l.token then
     update ${s}.headrace_lock set token = p_floor where key = p_key;
   end if;
-  -- A waiter that asks again from a new session is found there from now on. (0: a call that does not wait has none.)
+  -- A waiter that asks again from a new session is found there from now on. (0: the call has no session.)
   update ${s}.headrace_lock_waiter set client = p_client where key = p_key and id = p_id and client <> p_client and p_client <> 0;
   perform ${s}.headrace_lock1_serve(p_key, p_durable);
   stamp := clock_timestamp();
@@ -230,8 +241,7 @@ export function lockStatements(schema: string) {
   const s = quoteIdentifier(schema)
   return {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
-      ${postgresRecord(lockTables(schema)).read} as version,
-      (select strpos(prosrc, 'lock_shared') = 0 from pg_proc where oid = to_regprocedure('${s}.headrace_lock1_serve(text,boolean)')) as outdated`,
+      ${postgresRecord(lockTables(schema)).read} as version`,
     // Runs several acquire calls in one statement. The first parameters are arrays with one element per call. The remaining
     // parameters apply to all calls.
     acquire: `

@@ -43,6 +43,14 @@ describeOn(['postgres', 'mariadb', 'redis'], 'locks', () => {
       expect(await functions(await storedPostgres())).toEqual(await functions(await newDatabase('postgres')))
     })
 
+    it('keep the version that this release reads in PostgreSQL', async () => {
+      const url = await storedPostgres()
+      await closedAtEnd(createLocks(postgresLocks({ url }))).using('sku', () => {})
+      expect(await runSql(url, "select obj_description(oid) as note from pg_class where relname = 'headrace_lock'")).toEqual([
+        { note: null },
+      ])
+    })
+
     it('have fences that still refuse an older token', async () => {
       const file = closedAtEnd(new DatabaseSync(storedFile(release, 'locks/locks.sqlite')))
       const pools = [

@@ -20,6 +20,8 @@ const digests: Readonly<Record<string, string>> = {
   'postgres inbox 1': 'zFxF4iljL3c0',
   'postgres locks 1': 'SqqRFzxKwPrQ',
   'postgres locks 1, functions': 'vZUrvyyF81Jo',
+  'postgres locks 2': '47DEQpj8HBSa',
+  'postgres locks 2, functions': 'yz_JgcU7OF2a',
   'postgres outbox 1': 'enVPjbm-th0o',
   'postgres own 1': 'bJhE64Px-8r6',
   'postgres own 2': 'aNeSDVNYveLt',
