@@ -244,7 +244,9 @@ export class OpenTransaction implements GlobalTransaction {
   /** Returns null if there is nothing to wait for. */
   #register(): Promise<void> | null {
     const { needsRegistration, home, gid, statementTimeoutMs } = this.#start
-    const storing = needsRegistration ? this.#dependencies.registrations.register(home as string, gid, statementTimeoutMs) : null
+    if (!needsRegistration || home === null) return null
+    // A branch in home holds SQLite's write lock itself.
+    const storing = this.#dependencies.registrations.register(home, gid, this.#branches.get(home) === undefined ? statementTimeoutMs : 1)
     if (storing === null) return null
     const { signal } = this.#statementAbort
     return withAbort(storing, signal).then(() => signal.throwIfAborted())

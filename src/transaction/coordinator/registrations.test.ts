@@ -132,6 +132,21 @@ describe('a coordinator', () => {
     await expect.poll(() => registrationsIn(world.home)).toEqual([inDoubt, young, latest].map(registrationKeyOf))
   })
 
+  it('deletes old registrations behind those that name a database which it cannot check', async () => {
+    const world = new World()
+    for (let index = 0; index < 300; index++) {
+      const gid = `0_shop_n_foreign1_abcdef_${index}`
+      world.home.decisions.set(gid, { gid, verdict: 'abort', participants: ['removed'], decidedAt: Date.now() - hour })
+    }
+    const coordinator = await world.open(world.home)
+    const first = registrationKeyOf(await world.write(coordinator))
+    await expect.poll(() => world.wallet.prepared.size).toBe(0)
+    world.pass(26 * hour)
+    await world.write(coordinator)
+    await expect.poll(() => registrationsIn(world.home)).not.toContain(first)
+    expect(registrationsIn(world.home)).toHaveLength(301)
+  })
+
   it('waits for a busy SQLite home only as long as a statement may, and rolls back without waiting for it', async () => {
     const world = new World()
     const coordinator = await world.open(newFile())

@@ -24,7 +24,7 @@ const blockMs = 60_000
 const retentionMs = 25 * 3_600_000
 /** The retention of a registration that names a database which this coordinator does not have, and so cannot check. */
 const foreignRetentionMs = 30 * 24 * 3_600_000
-const pruneRowsMax = 1_000
+const prunePageRows = 100
 const cachedMax = 100
 /** No deployment's name begins with a digit. */
 const keyPrefix = '0_'
@@ -105,7 +105,13 @@ export class Registrations {
   /** `now` comes from the log, like the times that it is compared with. */
   async #prune(log: DecisionLog, now: number): Promise<void> {
     const { participants, prefix } = this.#deployment
-    const old = (await log.decisions(keyPrefix + prefix, pruneRowsMax)).filter(
+    let page: Decision[] = []
+    // The oldest rows may all have to stay.
+    for (let limit = prunePageRows; ; limit *= 2) {
+      page = await log.decisions(keyPrefix + prefix, limit)
+      if (page.length < limit || now - (page.at(-1) as Decision).decidedAt <= retentionMs) break
+    }
+    const old = page.filter(
       (each) => now - each.decidedAt > (each.participants.every((name) => participants.has(name)) ? retentionMs : foreignRetentionMs),
     )
     if (old.length === 0) return
