@@ -1,5 +1,5 @@
 /** Drops Headrace's tables from SQLite files, as `drizzle-kit push` does. */
-import { copyFileSync, renameSync, rmSync } from 'node:fs'
+import { copyFileSync, cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -139,14 +139,13 @@ describe('a home in a file', () => {
     expect(await pay(dataDir)).toBe(200)
   })
 
-  it('is refused without its tables after the user has replaced its application_id, but a new file is not', async () => {
-    const dataDir = await usedFolder()
-    const [file, seed] = [join(dataDir, 'bank.sqlite'), join(dataDir, 'seed')]
-    tamper(dataDir, 'bank', 'pragma application_id = 7')
+  it('is refused without its tables after the user has replaced its application_id, also in a copy of its folder', async () => {
+    const [original, dataDir] = [await usedFolder(), temporaryFolder()]
+    tamper(original, 'bank', 'pragma application_id = 7')
+    cpSync(original, dataDir, { recursive: true })
     dropTables(dataDir)
-    copyFileSync(file, seed)
-    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
-    renameSync(seed, file)
+    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished', message: expect.stringContaining('bank.sqlite.stamp') })
+    rmSync(join(dataDir, 'bank.sqlite.stamp'))
     expect(await pay(dataDir)).toBe(200)
   })
 })

@@ -3,10 +3,9 @@
  *
  * The evidence is the *stamp*, a value of `application_id` in the file's header. The stamp commits together with home's
  * tables, is part of every copy, and ends with the file. A file that has an `application_id` of its own keeps that value.
- * For such a file, the *stamp file* next to it counts instead. That file is written after home's tables have committed, and
- * names the inode and birth time of home's file, so that it does not apply to a new file at the same path.
+ * For such a file, the *stamp file* next to it counts instead. That file is written after home's tables have committed.
  */
-import { existsSync, readFileSync, rmSync, statSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
 import { writeFile } from '../../std/os/private-files.ts'
@@ -22,13 +21,7 @@ const applicationIdOf = (database: DatabaseSyncInstance): unknown => database.pr
 
 const stampFileOf = (database: DatabaseSyncInstance): string => `${database.location()}.stamp`
 
-function identityOf(database: DatabaseSyncInstance): string {
-  const { ino, birthtimeNs } = statSync(String(database.location()), { bigint: true })
-  return `${ino} ${birthtimeNs}`
-}
-
-const hasStampFile = (database: DatabaseSyncInstance): boolean =>
-  existsSync(stampFileOf(database)) && readFileSync(stampFileOf(database), 'utf8') === identityOf(database)
+const hasStampFile = (database: DatabaseSyncInstance): boolean => existsSync(stampFileOf(database))
 
 export function hasStamp(database: DatabaseSyncInstance): boolean {
   const id = applicationIdOf(database)
@@ -41,7 +34,7 @@ export function writeStamp(database: DatabaseSyncInstance): void {
 
 /** Every home gets a stamp file, because the user may set an `application_id` at any time. */
 export function writeStampFile(database: DatabaseSyncInstance): void {
-  if (!hasStampFile(database)) writeFile(stampFileOf(database), identityOf(database), String(database.location()))
+  if (!hasStampFile(database)) writeFile(stampFileOf(database), '', String(database.location()))
 }
 
 const tablesIn = (database: DatabaseSyncInstance): string[] =>
@@ -59,7 +52,9 @@ export function lossIn(database: DatabaseSyncInstance, marker: FileMarker | null
   if (marker === null) {
     // The app's other files also have headrace_home, and a coordinator's file has headrace_decision.
     const hasRemains = homeTableNames().some((name) => !['headrace_home', 'headrace_decision'].includes(name) && tables.includes(name))
-    return hasRemains || (hasStamp(database) && hasAppRows(database)) ? "Headrace's tables" : null
+    if (!hasRemains && !(hasStamp(database) && hasAppRows(database))) return null
+    if (hasRemains || applicationIdOf(database) === stamp) return "Headrace's tables"
+    return `Headrace's tables (if the database is new, delete ${stampFileOf(database)})`
   }
   if (marker.position === null || moveStateOf(database) !== null) return null
   const missing = homeTableNames(sqliteVersion(database, homeTables)).filter((name) => !tables.includes(name))
