@@ -51,6 +51,11 @@ const pollShare = 2 / 3
 const pollIntervalMsMax = 30_000
 /** A waiter polls the engine halfway through its remaining wait only if that moment is at least this many milliseconds from now. */
 const halfWaitMsMin = 100
+/** Without notifications, each grant makes this many further waiters ask. So the grants of a semaphore are found in few rounds. */
+const pollFanOut = 2
+/** Without notifications, all waiters of a key ask now and then. The interval grows with their number, to limit the load. */
+const requestAllMsMin = 1_000
+const requestAllMsPerWaiter = 20
 const retryBaseMs = 20
 const retryMaxMs = 500
 /** The maximum number of lock requests that are resent concurrently after the engine's notifications to waiters may have been lost. */
@@ -72,6 +77,7 @@ interface Waiter {
   /** A notification that the lock was granted is stale if its fencing token is not higher than this value. */
   tokenBefore: number
   queued: boolean
+  mustPoll: boolean
   deadlineTimer: unknown
   retryTimer: unknown
   retries: number
@@ -86,6 +92,7 @@ interface KeyQueue {
   readonly waiters: Set<Waiter>
   pollTimer: unknown
   pollAt: number
+  requestedAllAt: number
   /** Records that every fencing token of this lock that is higher than `token` was granted after the time `at`. */
   mark: { readonly token: number; readonly at: number }
 }
@@ -176,6 +183,7 @@ export class Waiters {
       requestedAt: now,
       tokenBefore: -1,
       queued: false,
+      mustPoll: false,
       deadlineTimer: null,
       retryTimer: null,
       retries: 0,
@@ -259,19 +267,17 @@ export class Waiters {
         this.#settle(waiter, result.token, sentAt + result.remainingMs)
         // A queued waiter had been granted the lock without receiving a notification. Other waiters for this lock may have missed
         // their notifications too.
-        if (waiter.queued) this.#requestAll(waiter.request.key)
+        if (waiter.queued) this.#requestAll(waiter.request.key, waiter.mustPoll ? pollFanOut : Infinity)
         return
-      case 'queued': {
-        const hasNewHolder = result.tokenBefore > (this.#keys.get(waiter.request.key)?.mark.token ?? Infinity)
+      case 'queued':
+        waiter.mustPoll = result.mustPoll === true
         waiter.requestedAt = sentAt
         waiter.tokenBefore = result.tokenBefore
         this.#markQueued(waiter, result.endsInMs)
         this.mark(waiter.request.key, result.tokenBefore, sentAt)
-        // The new holder may be a younger waiter of this process, if that waiter was ahead in the engine's queue.
-        if (result.mustPoll === true && hasNewHolder) this.#requestAll(waiter.request.key)
-        else if (waiter.mustRequestAgain) detach(this.#request(waiter))
+        if (waiter.mustPoll) this.#requestAllIfDue(waiter.request.key)
+        if (waiter.mustRequestAgain) detach(this.#request(waiter))
         return
-      }
       default:
         this.#reject(waiter, refusalError(waiter.request, result))
         // The engine may still execute an earlier request that got no response.
@@ -298,7 +304,13 @@ export class Waiters {
     const { key } = waiter.request
     let queue = this.#keys.get(key)
     if (queue === undefined) {
-      queue = { waiters: new Set(), pollTimer: null, pollAt: 0, mark: { token: -1, at: Number.NEGATIVE_INFINITY } }
+      queue = {
+        waiters: new Set(),
+        pollTimer: null,
+        pollAt: 0,
+        requestedAllAt: this.#clock.now(),
+        mark: { token: -1, at: Number.NEGATIVE_INFINITY },
+      }
       this.#keys.set(key, queue)
     }
     if (!waiter.queued) {
@@ -335,8 +347,22 @@ export class Waiters {
     queue.pollTimer = this.#clock.set(poll, ms, 'busy')
   }
 
-  #requestAll(key: string): void {
-    for (const waiter of this.#keys.get(key)?.waiters ?? []) if (!waiter.isRequesting) detach(this.#request(waiter))
+  /** Repeats the requests of the key's oldest `countMax` waiters that have no request in flight. */
+  #requestAll(key: string, countMax = Infinity): void {
+    let count = 0
+    for (const waiter of this.#keys.get(key)?.waiters ?? []) {
+      if (waiter.isRequesting) continue
+      if (++count > countMax) return
+      detach(this.#request(waiter))
+    }
+  }
+
+  /** Finds a grant to a younger waiter that was ahead in the engine's queue. */
+  #requestAllIfDue(key: string): void {
+    const [queue, now] = [this.#keys.get(key), this.#clock.now()]
+    if (queue === undefined || now - queue.requestedAllAt < Math.max(requestAllMsMin, queue.waiters.size * requestAllMsPerWaiter)) return
+    queue.requestedAllAt = now
+    this.#requestAll(key)
   }
 
   async #confirm(waiter: Waiter, token: number): Promise<void> {

@@ -1,5 +1,5 @@
 import pg from 'pg'
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { captureWarnings } from '../../../test/support/warnings.ts'
 import { countingApp, migrateDatabase } from '../../cluster/test-support/harness.ts'
@@ -179,6 +179,18 @@ describe.skipIf(missing !== null)(`poolers and proxies${missing === null ? '' : 
       expect((await shared.query('select pg_listening_channels()', [], 'call', timeoutMs)).rows).toEqual([])
     },
   )
+
+  it('a grant does not make all polling waiters ask again', async () => {
+    const engine = postgresLocks({ url: poolers.transaction.url, pooler: 'transaction', timeoutMs })
+    const locks = createLocks(engine, { ttlMs: 600_000, waitMs: 600_000 })
+    onTestFinished(() => locks.close())
+    const requests = vi.spyOn(engine, 'acquire')
+    const [count, startedAt] = [80, performance.now()]
+    await Promise.all(Array.from({ length: count }, () => locks.using('crowd', () => undefined)))
+    // All waiters also ask at most once a second, and the oldest asks every few milliseconds.
+    const seconds = (performance.now() - startedAt) / 1_000
+    expect(requests.mock.calls.length).toBeLessThan(count * (5 + seconds) + 100 * seconds)
+  })
 
   it('a polling waiter finds its grant although an older waiter of its process has lost its place', async () => {
     const options = { url: poolers.transaction.url, pooler: 'transaction', timeoutMs } as const

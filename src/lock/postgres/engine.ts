@@ -352,9 +352,10 @@ class PostgresLockEngine implements LockEngine {
       await this.#query('creating its tables', script(this.#timeoutMs))
     } else if (version > lastVersion(tables)) {
       throw versionRefusal(tables, 'PostgreSQL', version)
-    } else if (version < lastVersion(tables) && this.#setsUp) {
-      // Older SQL functions work, but may grant a lock to a disconnected waiter, or forget the place of a polling waiter. Ignore
-      // a failure to replace the functions, because only the role that owns them can do so.
+    } else if (row['outdated'] === true && this.#setsUp) {
+      // Older SQL functions work, but may grant a lock to a disconnected waiter, or forget the place of a polling waiter. The
+      // version does not show them, because the script of an older release puts them back. Ignore a failure to replace the
+      // functions, because only the role that owns them can do so.
       await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
     }
     const prune = (): Promise<unknown> => this.#query('pruning locks', this.#statements.prune, [this.#tokenMemoryMs, pruneRowsMax])

@@ -241,7 +241,8 @@ export function lockStatements(schema: string) {
   const s = quoteIdentifier(schema)
   return {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
-      ${postgresRecord(lockTables(schema)).read} as version`,
+      ${postgresRecord(lockTables(schema)).read} as version,
+      (select strpos(prosrc, 'w.client = 0') = 0 from pg_proc where oid = to_regprocedure('${s}.headrace_lock1_serve(text,boolean)')) as outdated`,
     // Runs several acquire calls in one statement. The first parameters are arrays with one element per call. The remaining
     // parameters apply to all calls.
     acquire: `
