@@ -264,6 +264,7 @@ export class Waiters {
     waiter.lastError = null
     switch (result.state) {
       case 'granted':
+        if (waiter.mustPoll) this.#moveOvertakenBack(waiter)
         this.#settle(waiter, result.token, sentAt + result.remainingMs)
         // A queued waiter had been granted the lock without receiving a notification. Other waiters for this lock may have missed
         // their notifications too.
@@ -355,6 +356,18 @@ export class Waiters {
       if (++count > countMax) return
       detach(this.#request(waiter))
     }
+  }
+
+  /** The older waiters that are still queued are behind `granted` in the engine's queue, so a poll for them would miss the next grant. */
+  #moveOvertakenBack(granted: Waiter): void {
+    const waiters = this.#keys.get(granted.request.key)?.waiters ?? new Set()
+    const older: Waiter[] = []
+    for (const waiter of waiters) {
+      if (waiter === granted) break
+      if (!waiter.isRequesting) older.push(waiter)
+    }
+    for (const waiter of older) waiters.delete(waiter)
+    for (const waiter of older) waiters.add(waiter)
   }
 
   /** Finds a grant to a younger waiter that was ahead in the engine's queue. */

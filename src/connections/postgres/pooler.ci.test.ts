@@ -1,3 +1,4 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
@@ -194,21 +195,27 @@ describe.skipIf(missing !== null)(`poolers and proxies${missing === null ? '' : 
 
   it('a polling waiter finds its grant although an older waiter of its process has lost its place', async () => {
     const options = { url: poolers.transaction.url, pooler: 'transaction', timeoutMs } as const
-    const locks = createLocks(postgresLocks(options), { ttlMs: 600_000, waitMs: 600_000 })
+    const engine = postgresLocks(options)
+    const locks = createLocks(engine, { ttlMs: 600_000, waitMs: 600_000 })
     onTestFinished(() => locks.close())
     const lease = await locks.acquire('overtaken')
+    const requests = vi.spyOn(engine, 'acquire')
     const turns: string[] = []
     const waits = []
-    for (const name of ['older', 'younger']) {
-      waits.push(locks.using('overtaken', () => turns.push(name)))
+    const younger = Array.from({ length: 12 }, (_, index) => `younger ${index}`)
+    for (const name of ['older', ...younger]) {
+      waits.push(locks.using('overtaken', () => sleep(40).then(() => turns.push(name))))
       await expect.poll(() => locks.counts.waiting, { timeout: timeoutMs }).toBe(waits.length)
     }
     const moveBack =
       'update headrace.headrace_lock_waiter set seq = default where seq = (select min(seq) from headrace.headrace_lock_waiter)'
     await (await acquire(direct)).script(moveBack, 'call', timeoutMs)
+    const [olderId, polledBefore] = [requests.mock.calls[0]?.[0].id, requests.mock.calls.length]
     await lease.release()
     await Promise.all(waits)
-    expect(turns).toEqual(['younger', 'older'])
+    expect(turns).toEqual([...younger, 'older'])
+    // Only the first of these grants is found by asking for all waiters, so the older waiter stops polling until its turn.
+    expect(requests.mock.calls.slice(polledBefore).filter(([{ id }]) => id === olderId).length).toBeLessThan(200)
   })
 
   it.each(['direct', 'transaction'] as const)("the server enforces a queue's timeout, and a shared session keeps none: %s", async (way) => {
