@@ -11,7 +11,7 @@ import type { HomeOptions } from './contract.ts'
 import { filesOf, defaultHomeFile } from './file-locations.ts'
 
 const ownFiles = [defaultHomeFile, 'journal.sqlite', 'owner.lock']
-const sidecarSuffix = /(?:-wal|-shm|-journal|\.lock)$/
+const sidecarSuffix = /(?:-wal|-shm|-journal|\.lock|\.stamp)$/
 
 /**
  * Restricts the permissions of Headrace's own data files, and warns about other exposed files. `isDefault` is true if

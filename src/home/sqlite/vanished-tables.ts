@@ -8,7 +8,7 @@
 import { existsSync, rmSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
-import { writeFile } from '../../std/os/private-files.ts'
+import { inheritPermissions, writeFile } from '../../std/os/private-files.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
 import { bookkeepingTables } from '../vanished-tables.ts'
 import { type FileMarker, moveStateOf } from './last-batch-marker.ts'
@@ -34,7 +34,8 @@ export function writeStamp(database: DatabaseSyncInstance): void {
 
 /** Every home gets a stamp file, because the user may set an `application_id` at any time. */
 export function writeStampFile(database: DatabaseSyncInstance): void {
-  if (!hasStampFile(database)) writeFile(stampFileOf(database), '', String(database.location()))
+  if (!hasStampFile(database)) writeFile(stampFileOf(database), '')
+  inheritPermissions(stampFileOf(database), String(database.location()))
 }
 
 const tablesIn = (database: DatabaseSyncInstance): string[] =>
