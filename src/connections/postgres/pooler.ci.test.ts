@@ -59,9 +59,14 @@ describe.skipIf(missing !== null)(`poolers and proxies${missing === null ? '' : 
 
   it('a session that an earlier client started counts as shared, even with the same name', async () => {
     const { url } = await startRelay(direct, { inventsIds: true, reusesSessions: true })
-    const first = await acquire(url)
-    await first.client.end()
-    await expect.poll(() => isPooled(url)).toBe(true)
+    // A session's age is known only to within one round trip. Each client leaves the session to the next, which finds it older.
+    const visit = async (): Promise<boolean> => {
+      const connection = await acquire(url)
+      await connection.client.end()
+      return connection.serverInfo.pooled
+    }
+    await visit()
+    await expect.poll(visit).toBe(true)
   })
 
   it("a connection of the user's pool has no proof behind a proxy", async () => {
