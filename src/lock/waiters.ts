@@ -54,8 +54,8 @@ const halfWaitMsMin = 100
 /** Without notifications, each grant makes this many further waiters ask. So the grants of a semaphore are found in few rounds. */
 const pollFanOut = 2
 /** Without notifications, all waiters of a key ask now and then. The interval grows with their number, to limit the load. */
-const requestAllMsMin = 1_000
-const requestAllMsPerWaiter = 20
+const repeatAllMsMin = 1_000
+const repeatAllMsPerWaiter = 20
 const retryBaseMs = 20
 const retryMaxMs = 500
 /** The maximum number of lock requests that are resent concurrently after the engine's notifications to waiters may have been lost. */
@@ -92,7 +92,7 @@ interface KeyQueue {
   readonly waiters: Set<Waiter>
   pollTimer: unknown
   pollAt: number
-  requestedAllAt: number
+  repeatedAllAt: number
   /** Records that every fencing token of this lock that is higher than `token` was granted after the time `at`. */
   mark: { readonly token: number; readonly at: number }
 }
@@ -268,7 +268,7 @@ export class Waiters {
         this.#settle(waiter, result.token, sentAt + result.remainingMs)
         // A queued waiter had been granted the lock without receiving a notification. Other waiters for this lock may have missed
         // their notifications too.
-        if (waiter.queued) this.#requestAll(waiter.request.key, waiter.mustPoll ? pollFanOut : Infinity)
+        if (waiter.queued) this.#repeatRequests(waiter.request.key, waiter.mustPoll ? pollFanOut : Infinity)
         return
       case 'queued':
         waiter.mustPoll = result.mustPoll === true
@@ -276,7 +276,7 @@ export class Waiters {
         waiter.tokenBefore = result.tokenBefore
         this.#markQueued(waiter, result.endsInMs)
         this.mark(waiter.request.key, result.tokenBefore, sentAt)
-        if (waiter.mustPoll) this.#requestAllIfDue(waiter.request.key)
+        if (waiter.mustPoll) this.#repeatAllIfDue(waiter.request.key)
         if (waiter.mustRequestAgain) detach(this.#request(waiter))
         return
       default:
@@ -309,7 +309,7 @@ export class Waiters {
         waiters: new Set(),
         pollTimer: null,
         pollAt: 0,
-        requestedAllAt: this.#clock.now(),
+        repeatedAllAt: this.#clock.now(),
         mark: { token: -1, at: Number.NEGATIVE_INFINITY },
       }
       this.#keys.set(key, queue)
@@ -337,7 +337,7 @@ export class Waiters {
     const poll = (): void => {
       queue.pollTimer = null
       if (this.#keys.get(key) !== queue) return
-      if (!this.#engine.tellsGaps) return this.#requestAll(key)
+      if (!this.#engine.tellsGaps) return this.#repeatRequests(key)
       const [oldest] = queue.waiters
       if (oldest === undefined) return
       // Poll the lock by repeating the oldest waiter's request, whose response schedules the next poll. If that waiter already
@@ -349,7 +349,7 @@ export class Waiters {
   }
 
   /** Repeats the requests of the key's oldest `countMax` waiters that have no request in flight. */
-  #requestAll(key: string, countMax = Infinity): void {
+  #repeatRequests(key: string, countMax = Infinity): void {
     let count = 0
     for (const waiter of this.#keys.get(key)?.waiters ?? []) {
       if (waiter.isRequesting) continue
@@ -371,11 +371,11 @@ export class Waiters {
   }
 
   /** Finds a grant to a younger waiter that was ahead in the engine's queue. */
-  #requestAllIfDue(key: string): void {
+  #repeatAllIfDue(key: string): void {
     const [queue, now] = [this.#keys.get(key), this.#clock.now()]
-    if (queue === undefined || now - queue.requestedAllAt < Math.max(requestAllMsMin, queue.waiters.size * requestAllMsPerWaiter)) return
-    queue.requestedAllAt = now
-    this.#requestAll(key)
+    if (queue === undefined || now - queue.repeatedAllAt < Math.max(repeatAllMsMin, queue.waiters.size * repeatAllMsPerWaiter)) return
+    queue.repeatedAllAt = now
+    this.#repeatRequests(key)
   }
 
   async #confirm(waiter: Waiter, token: number): Promise<void> {
