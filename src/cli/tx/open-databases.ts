@@ -98,13 +98,11 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, writab
     if (home !== null && (await home.log.decisions(gidPrefix(home.deployment), 1)).length > 0) found.push(home.deployment)
     const databases = probed.map(({ participant }) => participant)
     const deployments = await Promise.all(
-      (deployment === undefined ? [...new Set(found)].sort() : [deployment]).map((name) =>
-        openDeployment({
-          deployment: name,
-          databases,
-          logs: [...logs.map(({ log }) => log), ...(home?.deployment === name ? [home.log] : [])],
-        }),
-      ),
+      (deployment === undefined ? [...new Set(found)].sort() : [deployment]).map(async (name) => {
+        const isOfApp = home?.deployment === name
+        const allLogs = [...logs.map(({ log }) => log), ...(isOfApp ? [home.log] : [])]
+        return { ...(await openDeployment({ deployment: name, databases, logs: allLogs })), isOfApp }
+      }),
     )
     return {
       deployments,

@@ -471,7 +471,7 @@ describe('a decision that is stored outside the databases', () => {
     expect(receipt).toMatchObject({ decided: 'written', finished: true, plan: { protocol: 'two-phase', home: 'journal' } })
     expect(values(here)).toEqual([9, 9, 9])
     await here.coordinator.close()
-    expect(journal.rows.size).toBe(0)
+    expect(decidedGids(journal.rows)).toEqual([])
   })
 
   it('rolls back all branches when decide() fails', async () => {

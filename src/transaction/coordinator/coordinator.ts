@@ -85,7 +85,8 @@ export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: 
   const limits = checkLimits(options)
   checkNode(options.node ?? 'n')
   if (options.epoch !== undefined) checkInteger('epoch', options.epoch, 0, Number.MAX_SAFE_INTEGER)
-  const deployment = await openDeployment(options, { branchesMax: limits.transactionsMax, idleMsMin: limits.timeoutMs })
+  const opened = await openDeployment(options, { branchesMax: limits.transactionsMax, idleMsMin: limits.timeoutMs })
+  const deployment = { ...opened, isOfApp }
   if (options.home !== undefined && !deployment.logs.has(options.home)) {
     await deployment.close()
     throw new HeadraceError(
@@ -96,7 +97,7 @@ export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: 
       },
     )
   }
-  return new OpenCoordinator(deployment, limits, options, isOfApp)
+  return new OpenCoordinator(deployment, limits, options)
 }
 
 /** A `transaction()` callback inside which the current code is running. `outer` is the enclosing callback, if there is one. */
@@ -139,7 +140,7 @@ class OpenCoordinator implements AppCoordinator {
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
   #nestingChecks = 0
 
-  constructor(deployment: Deployment, limits: CoordinatorLimits, options: CoordinatorOptions, isOfApp: boolean) {
+  constructor(deployment: Deployment, limits: CoordinatorLimits, options: CoordinatorOptions) {
     const { clock = processClock, random = Math.random, node = 'n', epoch, randomInt, home = null, isRetired = () => false } = options
     this.deployment = deployment
     this.site = siteOf(deployment)
@@ -178,7 +179,7 @@ class OpenCoordinator implements AppCoordinator {
     if (options.recovery ?? true) this.#recovery.start()
     const source = doubtSource({
       deployment,
-      isOfApp,
+      isOfApp: deployment.isOfApp === true,
       findDoubts: (search) => this.#lifetime.call(() => findDoubts(deployment, search)),
       isRunning: (gid) => this.#dependencies.live.has(gid),
       resolveDoubt: (gid, verdict) => this.resolveDoubt(gid, verdict),
@@ -325,13 +326,13 @@ class OpenCoordinator implements AppCoordinator {
       throw cancellation.reason
     }
     const mayPrepare = home !== null && (names.length > 1 || deployment.isExternal(home))
-    const registeredGid = mayPrepare ? registrations.nextGid(home) : null
-    const gid = registeredGid ?? gids.next(home === null ? noHomeTag : homeTag(home))
+    const needsRegistration = mayPrepare && deployment.isOfApp !== true
+    const gid = needsRegistration ? registrations.nextGid(home) : gids.next(home === null ? noHomeTag : homeTag(home))
     return new OpenTransaction(this.#dependencies, {
       names,
       gid,
       home,
-      needsRegistration: registeredGid !== null,
+      needsRegistration,
       epochs,
       statementTimeoutMs,
       lockTimeoutMs,

@@ -31,6 +31,8 @@ export interface Deployment {
   readonly participants: ReadonlyMap<string, Participant>
   /** All databases and external logs that can store commit decisions, by name. */
   readonly logs: ReadonlyMap<string, DecisionLog>
+  /** True for the deployment of an app. Its name is derived from the identity of its home, so it cannot meet the wrong log. */
+  readonly isOfApp?: boolean
   isExternal(name: string): boolean
   /** Returns the database with this name. Throws 'option-invalid' if there is no such database. */
   participant(name: string): Participant

@@ -11,7 +11,8 @@ import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
-import { homeTag } from './global-transaction-id.ts'
+import { registeredHomeTag } from './global-transaction-id.ts'
+import { registrationKeyOf } from './registrations.ts'
 
 const never = (): Promise<never> => new Promise(() => undefined)
 const code = (expected: string): unknown => expect.objectContaining({ code: expected })
@@ -50,6 +51,7 @@ class World {
 
   /** Leaves a prepared branch in the `wallet` database, as a crashed coordinator would. */
   async leavePrepared(gid: string): Promise<void> {
+    this.leaveDecision(registrationKeyOf(gid), 'abort')
     const branch = await this.wallet.begin({ gid, statementTimeoutMs: 1_000 })
     await branch.database.insertMany('item', [{ id: gid }])
     await branch.prepare()
@@ -66,7 +68,7 @@ class World {
 }
 
 const gidOf = (incarnation: number, number: number): string =>
-  `shop_n_${String(incarnation).padStart(8, '0')}_${homeTag('orders')}_${number}`
+  `shop_n_${String(incarnation).padStart(8, '0')}_${registeredHomeTag('orders')}_${number}`
 
 function history(name: string, scenario: (world: World) => Promise<void>): void {
   it(name, () => {

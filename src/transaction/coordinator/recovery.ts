@@ -40,7 +40,7 @@ import type { DecisionCleaner } from './decision-cleaner.ts'
 import { type GidParts, type GidSource, parseGid, retirementGid } from './global-transaction-id.ts'
 import { readVerdictFromMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { decideAbort, isWrongLog } from './registrations.ts'
+import { decideAbort, isWrongLog, requireTraceOfOldGid } from './registrations.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment-databases.ts'
 
@@ -290,6 +290,8 @@ export class Recovery {
     // Check the commit markers before aborting, because home may have been restored from a backup that is older than the decision.
     if ((await this.#readMarkers(gid, names, pass)) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
+    if ((await this.#tryCall(log.name, pass, () => requireTraceOfOldGid(deployment, log, gid).then(() => true))) === undefined)
+      return undefined
     crashPoint('recovery.before-decide')
     return this.#tryCall(log.name, pass, () => decideAbort(log, gid, names))
   }

@@ -3,12 +3,13 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { temporaryFolder } from '../../../test/support/apps.ts'
 import { captureWarnings } from '../../../test/support/warnings.ts'
+import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
 import { createCoordinator } from './coordinator.ts'
 import { registrationKeyOf } from './registrations.ts'
-import { GidSource, blockOf, parseGid } from './global-transaction-id.ts'
+import { GidSource, blockOf, homeTag, parseGid } from './global-transaction-id.ts'
 
 const minute = 60_000
 const hour = 60 * minute
@@ -33,17 +34,21 @@ class World {
   }
 
   /** A coordinator that `crashes` never gets through phase 2. */
-  async open(home: MemoryStore | CoordinatorOptions['databases'][number], crashes?: 'after-decision') {
-    const losing = (...calls: string[]) => ({
-      tables: {},
-      fault: (call: string) => (calls.includes(call) ? ('lost-before' as const) : null),
-    })
+  open(home: MemoryStore | CoordinatorOptions['databases'][number], crashes?: 'after-decision'): Promise<Coordinator> {
+    return this.#open([home instanceof MemoryStore ? new MemoryParticipant('home', home, { tables: {} }) : home], [], crashes)
+  }
+
+  /** The caller stores the decisions in `log` itself. */
+  openWithOwnLog(log: DecisionLog, crashes?: 'after-decision'): Promise<Coordinator> {
+    return this.#open([], [log], crashes)
+  }
+
+  async #open(databases: CoordinatorOptions['databases'], logs: DecisionLog[], crashes?: 'after-decision'): Promise<Coordinator> {
+    const fault = (call: string) => (crashes && ['commitPrepared', 'rollbackPrepared'].includes(call) ? ('lost-before' as const) : null)
     const coordinator = await createCoordinator({
       deployment: 'shop',
-      databases: [
-        home instanceof MemoryStore ? new MemoryParticipant('home', home, losing()) : home,
-        new MemoryParticipant('wallet', this.wallet, crashes ? losing('commitPrepared', 'rollbackPrepared') : losing()),
-      ],
+      databases: [...databases, new MemoryParticipant('wallet', this.wallet, { tables: {}, fault })],
+      logs,
       home: 'home',
       recovery: false,
       ...{ graceMs: 0, retriesMax: 0, phase2WaitMs: 0, closeTimeoutMs: 0 },
@@ -98,6 +103,51 @@ describe('recovery', () => {
     await (await world.open(world.home)).recover()
     world.pass(minute)
     await expectRefusal(await world.open(backup), await world.write(coordinator))
+  })
+
+  /** Leaves a prepared branch in the wallet, as a crashed coordinator of version 0.4.0 does. */
+  async function prepareOldGid(world: World): Promise<string> {
+    const gid = `shop_n_released_${homeTag('home')}_2`
+    const branch = await new MemoryParticipant('wallet', world.wallet, { tables: {} }).begin({ gid, statementTimeoutMs: minute })
+    await branch.database.insertMany('item', [{ id: 0 }])
+    await branch.prepare()
+    return gid
+  }
+
+  it("leaves an older release's transaction to an operator if the log has no record of its coordinator", async () => {
+    const [world, warnings] = [new World(), captureWarnings(/HEADRACE_WRONG_LOG/)]
+    const gid = await prepareOldGid(world)
+    const coordinator = await world.open(world.home)
+    world.home.decisions.set('shop_n_stranger_abcdef_1', {
+      gid: 'shop_n_stranger_abcdef_1',
+      verdict: 'abort',
+      participants: [],
+      decidedAt: 0,
+    })
+    expect(await coordinator.recover()).toMatchObject({ resolved: [], waiting: [gid] })
+    await expect.poll(() => warnings).toEqual([expect.stringContaining(`headrace tx resolve ${gid} abort`)])
+    expect(await coordinator.doubts()).toMatchObject([{ gid, state: 'undecided', message: warnings[0] }])
+    await coordinator.resolveDoubt(gid, 'abort')
+    expect(world.wallet.prepared.size).toBe(0)
+  })
+
+  it("rolls an older release's transaction back if the log has a record of its coordinator", async () => {
+    const world = new World()
+    const gid = await prepareOldGid(world)
+    const earlier = gid.replace(/2$/, '1')
+    world.home.decisions.set(earlier, { gid: earlier, verdict: 'commit', participants: [], decidedAt: Date.now() })
+    expect((await (await world.open(world.home)).recover()).resolved).toEqual([{ gid, participant: 'wallet', end: 'aborted' }])
+  })
+
+  it('stops in the wrong log of the caller, and rolls back in the right one', async () => {
+    const world = new World()
+    const crashed = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }), 'after-decision')
+    const tx = await crashed.begin()
+    await tx.database('wallet').insertMany('item', [{ id: 0 }])
+    await expect(tx.commit({ decide: () => Promise.reject(new Error('crashed')) })).rejects.toThrow('crashed')
+    await expectRefusal(await world.openWithOwnLog(new MemoryParticipant('home', newStore('home'), { tables: {} })), tx.gid)
+    const right = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }))
+    expect((await right.recover()).resolved).toEqual([{ gid: tx.gid, participant: 'wallet', end: 'aborted' }])
   })
 
   it('is left an unconfirmed commit whose home has been restored', async () => {
@@ -161,6 +211,18 @@ describe('a coordinator', () => {
     const waiting = world.write(coordinator)
     await holder.commit()
     await waiting
+  })
+
+  it("commits although the caller's own transaction locks its log, and registers afterwards", async () => {
+    const world = new World()
+    const log = await newFile().connect()
+    onTestFinished(() => log.close())
+    const coordinator = await world.openWithOwnLog(log)
+    const own = await log.begin({ gid: 'own', statementTimeoutMs: minute })
+    const tx = await coordinator.begin({ statementTimeoutMs: hour })
+    await tx.database('wallet').insertMany('item', [{ id: 0 }])
+    await tx.commit({ decide: (prepared) => own.commit({ ...prepared, verdict: 'commit', decidedAt: Date.now() }) })
+    await expect.poll(() => log.decision(registrationKeyOf(tx.gid))).not.toBeNull()
   })
 
   it('registers once a minute, and not at all for transactions on one database', async () => {

@@ -10,14 +10,15 @@
  * A registration is stored as an abort decision, under a key that is no gid. Any coordinator deletes it after 25 hours,
  * unless a branch of its block is prepared. Deleting it too early only makes recovery stop, so no guarantee depends on a clock.
  *
- * A log in which the caller stores the decisions gets no registrations, because the caller's own transaction may have locked it.
+ * Version 0.4.0 and older stored no registrations. Recovery aborts such a transaction only in a log that has another
+ * decision of the same coordinator, which a crash under load leaves behind. Otherwise an operator must confirm the log.
  */
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Deployment } from './deployment-databases.ts'
-import { blockOf, type GidSource, parseGid, registeredHomeTag } from './global-transaction-id.ts'
+import { blockOf, type GidSource, homeTag, parseGid, registeredHomeTag } from './global-transaction-id.ts'
 
 const blockMs = 60_000
 /** An hour more than the longest `timeoutMs`. */
@@ -49,6 +50,21 @@ export async function readDecision(log: DecisionLog, gid: string): Promise<Decis
   )
 }
 
+/**
+ * Throws 'decision-log-differs' if the gid is from a release without registrations, and nothing shows that its coordinator
+ * used this log. The record that retires a coordinator counts too, and is stored before its decisions are deleted.
+ */
+export async function requireTraceOfOldGid(deployment: Deployment, log: DecisionLog, gid: string): Promise<void> {
+  const parts = parseGid(gid)
+  if (deployment.isOfApp === true || parts?.home !== homeTag(log.name)) return
+  if ((await log.decisions(`${deployment.prefix}${parts.node}_${parts.incarnation}_`, 1)).length > 0) return
+  throw new HeadraceError(
+    'decision-log-differs',
+    `'${gid}' is from Headrace 0.4.0 or older, and '${log.name}' has no record of its coordinator. Check the URL, path or prefix of '${log.name}'. If that coordinator used it, the transaction was never decided. Then run: headrace tx resolve ${gid} abort`,
+    { details: { gid, home: log.name } },
+  )
+}
+
 /** Like `log.decideAbort`, but throws 'decision-log-differs'. */
 export async function decideAbort(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Decision> {
   await readDecision(log, gid)
@@ -58,8 +74,8 @@ export async function decideAbort(log: DecisionLog, gid: string, participants: r
 export class Registrations {
   readonly #deployment: Deployment
   readonly #gids: GidSource
-  /** The home tags of the logs that get registrations, by name. */
-  readonly #tags = new Map<string, string>()
+  /** By the name of the log. */
+  readonly #tags: ReadonlyMap<string, string>
   readonly #storedKeys = new Set<string>()
   /** By the wall clock, which also advances while the machine is suspended. */
   #blockStartedAt = Date.now()
@@ -67,20 +83,17 @@ export class Registrations {
   constructor(deployment: Deployment, gids: GidSource) {
     this.#deployment = deployment
     this.#gids = gids
-    for (const [name, log] of deployment.logs)
-      if (!deployment.isExternal(name) || log.beginDecision !== undefined) this.#tags.set(name, registeredHomeTag(name))
+    this.#tags = new Map([...deployment.logs.keys()].map((name) => [name, registeredHomeTag(name)]))
   }
 
-  /** Returns a new gid that must be registered before it is prepared. Returns null if `home` gets no registrations. */
-  nextGid(home: string): string | null {
-    const tag = this.#tags.get(home)
-    if (tag === undefined) return null
+  /** Returns a new gid that must be registered before it is prepared. */
+  nextGid(home: string): string {
     const now = Date.now()
     if (Math.abs(now - this.#blockStartedAt) >= blockMs) {
       this.#gids.endBlock()
       this.#blockStartedAt = now
     }
-    return this.#gids.next(tag)
+    return this.#gids.next(this.#tags.get(home) as string)
   }
 
   /** Returns null if the registration is known to be stored. `waitMs` limits the wait for SQLite's write lock. */

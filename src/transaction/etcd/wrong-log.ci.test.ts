@@ -49,6 +49,8 @@ describe.skipIf(missing !== null)(`recovery with a log in etcd${missing === null
     const crash = async (log: DecisionLog, gid: string, isDecided: boolean): Promise<void> => {
       if (gid === gids.current) await log.decideAbort(registrationKeyOf(gid), names)
       const commit = await log.beginDecision?.(gid)
+      // The retirement record stands for the decisions that a released coordinator leaves behind.
+      if (gid === gids.released) await log.decideAbort(gid.replace(/1$/, '0'), [])
       for (const database of databases) {
         const branch = await database.begin({ gid, statementTimeoutMs: 20_000 })
         await branch.database.insertMany('item', [{ id: 1 }])
@@ -86,6 +88,16 @@ describe.skipIf(missing !== null)(`recovery with a log in etcd${missing === null
       await crash((await open('right/')).log, gid, false)
       expect((await (await open('right/')).coordinator.recover()).resolved).toMatchObject(names.map(() => ({ gid, end: 'aborted' })))
     })
+  })
+
+  it('stops at the branch of a released coordinator under a wrong prefix that another released coordinator has used', async () => {
+    const [{ open, crash, rows }] = [await world(), captureWarnings(/HEADRACE_WRONG_LOG/)]
+    const [right, wrong] = [await open('right/'), await open('wrong/')]
+    await crash(right.log, gids.released, true)
+    await (await wrong.log.beginDecision?.(gids.released.replace('crashed1', 'stranger')))?.([])
+    expect(await wrong.coordinator.recover()).toMatchObject({ resolved: [], waiting: [gids.released] })
+    await right.coordinator.recover()
+    expect(await rows(1)).toEqual([1, 1])
   })
 
   it('stops if etcd was emptied, and a running coordinator then commits nothing', async () => {
