@@ -12,10 +12,11 @@ const help = `
 A transaction over several databases is in doubt while one of its branches is
 prepared but not yet committed or aborted. Recovery resolves it from the
 evidence in the databases, within seconds after they are available again. An
-operator is needed for only two things: bringing databases back, and repairing a
-transaction that someone ended manually against its decision.
+operator is needed mainly for two things: bringing databases back, and repairing
+a transaction that someone ended manually against its decision.
 
-  undecided, unfinished  recovery has not reached it yet; no action is needed
+  undecided, unfinished  recovery has not reached it yet; no action is needed,
+                         unless you are asked to confirm the log
   away                   one of its databases does not respond; bring it back
   home-unknown           the database that stores its decision was not specified
   heuristic              ended manually against its decision; compare and repair

@@ -105,7 +105,8 @@ export function printUnavailable(terminal: Terminal, unavailable: readonly Unava
  * Returns the action that the operator should take for an in-doubt transaction, or null if there is nothing to add to
  * the transaction's message.
  */
-function remedy({ state, gid, home }: Doubt): string | null {
+function remedy({ state, gid, home, needsConfirmation }: Doubt): string | null {
+  if (needsConfirmation) return `If the log is the right one: headrace tx resolve ${shellWord(gid)} abort`
   switch (state) {
     case 'undecided':
     case 'unfinished':

@@ -17,6 +17,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd } from '../../databases/participant-contract.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
+import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { offerAttention } from '../../std/attention-sources.ts'
 import { CloseDeadline, processClock } from '../clock.ts'
@@ -186,6 +187,7 @@ class OpenCoordinator implements AppCoordinator {
       heuristicGids: () => this.#recovery.heuristicGids,
     })
     offerAttention(this.#lifetime, () => [source])
+    this.#traceIfDue()
   }
 
   get counts(): Coordinator['counts'] {
@@ -318,6 +320,7 @@ class OpenCoordinator implements AppCoordinator {
     const onEnd = (): void => {
       release()
       this.#slots.release()
+      this.#traceIfDue()
     }
     // The transaction may have been cancelled since it acquired its concurrency slot. `OpenTransaction` would miss that, because
     // its listener is called only for a later cancellation.
@@ -326,13 +329,13 @@ class OpenCoordinator implements AppCoordinator {
       throw cancellation.reason
     }
     const mayPrepare = home !== null && (names.length > 1 || deployment.isExternal(home))
-    const needsRegistration = mayPrepare && deployment.isOfApp !== true
-    const gid = needsRegistration ? registrations.nextGid(home) : gids.next(home === null ? noHomeTag : homeTag(home))
+    const registeredGid = mayPrepare ? registrations.nextGid(home) : null
+    const gid = registeredGid ?? gids.next(home === null ? noHomeTag : homeTag(home))
     return new OpenTransaction(this.#dependencies, {
       names,
       gid,
       home,
-      needsRegistration,
+      needsRegistration: registeredGid !== null,
       epochs,
       statementTimeoutMs,
       lockTimeoutMs,
@@ -341,6 +344,11 @@ class OpenCoordinator implements AppCoordinator {
       onEnd,
       startedAt: clock.now(),
     })
+  }
+
+  #traceIfDue(): void {
+    const tracing = this.#lifetime.isClosed ? null : this.#dependencies.registrations.traceIfDue()
+    if (tracing !== null) detach(this.#lifetime.track(tracing))
   }
 
   #homeFor(names: readonly string[], requestedHome: string | undefined): string | null {

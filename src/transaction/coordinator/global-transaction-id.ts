@@ -64,6 +64,9 @@ export const registeredHomeTag = (name: string): string => nameTag(`${name}/regi
 /** Returns the part that all gids of a block share (`registrations.ts`). */
 export const blockOf = (gid: string): string => gid.replace(/[a-z0-9]{1,3}$/, '')
 
+/** Returns the part that all gids of one incarnation and home share. */
+export const seriesOf = (gid: string): string => gid.replace(/[a-z0-9]+$/, '')
+
 export function checkDeployment(deployment: unknown): asserts deployment is string {
   if (typeof deployment === 'string' && deploymentPattern.test(deployment)) return
   throw new HeadraceError('option-invalid', `deployment must be 1 to 12 lower-case letters and digits, and start with a letter.`, {
@@ -127,9 +130,14 @@ export class GidSource {
   next(home: string): string {
     if (this.#sequence >= numberMax) this.renew()
     this.#sequence += 1
-    const gid = `${this.#options.deployment}_${this.#options.node}_${this.incarnation}_${home}_${this.#sequence.toString(36)}`
+    const gid = this.series(home) + this.#sequence.toString(36)
     if (!gidPattern.test(gid)) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
     return gid
+  }
+
+  /** Returns `seriesOf` the next gid. */
+  series(home: string): string {
+    return `${this.#options.deployment}_${this.#options.node}_${this.incarnation}_${home}_`
   }
 
   /** Skips the remaining numbers of the current block. */

@@ -66,9 +66,6 @@ export interface TransactionStart {
   readonly onEnd: () => void
 }
 
-/** How long a commit waits for the registration in a log that the caller writes, in milliseconds. */
-const callerLogWaitMs = 250
-
 export class OpenTransaction implements GlobalTransaction {
   readonly gid: string
   readonly home: string | null
@@ -79,11 +76,6 @@ export class OpenTransaction implements GlobalTransaction {
   /** Aborts the statements in flight. It is never triggered while the transaction's commit decision may be on its way to the database. */
   readonly #statementAbort = new AbortController()
   readonly #startedAt: number
-  /**
-   * The registration in a log that the caller writes. The caller's own transaction may lock that log until it has decided, so
-   * the commit does not depend on this promise. If the process crashes without the registration, recovery stops.
-   */
-  readonly #backgroundRegistration: Promise<void> | null
   #state: 'open' | 'committing' | 'ended' = 'open'
   #prepareMs = 0
   #decideMs = 0
@@ -105,7 +97,6 @@ export class OpenTransaction implements GlobalTransaction {
     this.#branches = new Branches(dependencies.deployment, branchStart, start.names, (name) =>
       name === start.home ? this.#registerEarly() : null,
     )
-    this.#backgroundRegistration = this.#callerDecides ? (this.#register()?.catch(() => undefined) ?? null) : null
     dependencies.live.add(gid)
     start.cancellation.on(this.#onDeadline)
   }
@@ -208,8 +199,7 @@ export class OpenTransaction implements GlobalTransaction {
           : `${this.home} stores the decision by itself: call commit() without decide.`
       return this.#fail(new HeadraceError('option-invalid', message), plan, [])
     }
-    const registering = plan.prepare.length > 0 ? this.#registerBeforePrepare(plan) : null
-    if (registering !== null) await registering
+    if (plan.prepare.length > 0) await this.#register()?.catch((error: unknown) => this.#fail(error, plan, this.#commitFailures(plan)))
     const isLogged = plan.prepare.length > 0 && this.#log?.beginDecision !== undefined
     const deciding = isLogged ? await this.#beginDecision<T>(plan) : decide
     await this.#prepare(plan)
@@ -272,14 +262,6 @@ export class OpenTransaction implements GlobalTransaction {
       if (HeadraceError.is(error) && error.code === 'sql-busy') throw error
     }
     return this.#register()?.catch(onError) ?? null
-  }
-
-  /** Returns null if there is nothing to wait for. After a failure, rolls the transaction back. */
-  #registerBeforePrepare(plan: Plan): Promise<void> | null {
-    if (!this.#callerDecides)
-      return this.#register()?.catch((error: unknown) => this.#fail(error, plan, this.#commitFailures(plan))) ?? null
-    const storing = this.#backgroundRegistration
-    return storing === null ? null : withClockTimeout(this.#dependencies.clock, storing, callerLogWaitMs, undefined)
   }
 
   #commitFailures({ commit, home }: Plan): Failure[] {

@@ -8,14 +8,14 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
 import { parseGid } from './global-transaction-id.ts'
 import { verdictFromMarkers } from './markers.ts'
-import { decideAbort, isWrongLog, readDecision, requireTraceOfOldGid } from './registrations.ts'
+import { decideAbort, isWrongLog, readDecision, requireTrace } from './registrations.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment-databases.ts'
 
 /**
  * The reason why a transaction is in doubt:
- * - `undecided`: The transaction is prepared, and home has no decision. Recovery will roll it back, unless the message
- *   asks an operator to confirm the log.
+ * - `undecided`: The transaction is prepared, and home has no decision. Recovery will roll it back, unless
+ *   `needsConfirmation` is set.
  * - `unfinished`: The transaction is prepared and decided. Recovery will finish it.
  * - `away`: One of the transaction's databases does not respond. Recovery waits for that database.
  * - `home-unknown`: The transaction is prepared, but this process is not connected to the log that stores its decision.
@@ -49,6 +49,8 @@ export interface Doubt {
   readonly branches: readonly DoubtBranch[]
   /** The time when the first branch was prepared or the decision was made, in milliseconds since 1970, by a database's clock. */
   readonly since: number | null
+  /** Set if the transaction is undecided in a log that may be the wrong one. An operator confirms the log by resolving it. */
+  readonly needsConfirmation?: true
   /** A message for the operator that explains the state and says what to do. */
   readonly message: string
 }
@@ -320,8 +322,9 @@ async function classifyDoubt(deployment: Deployment, gid: string, { prepared, de
   if (unavailable.has(home.name))
     return buildDoubt('away', `The transaction's decision is in ${home.name}, which does not respond. ${remedy}`)
   if (verdict === 'commit') return buildDoubt('unfinished', `${home.name} has lost the transaction's decision. ${remedy}`)
-  const refusal = verdict === null ? await requireTraceOfOldGid(deployment, home, gid).catch((error: unknown) => error) : null
-  return buildDoubt('undecided', isWrongLog(refusal) ? refusal.message : 'The transaction was never decided. Recovery rolls it back.')
+  const refusal = verdict === null ? await requireTrace(deployment, home, gid).catch((error: unknown) => error) : null
+  if (isWrongLog(refusal)) return { ...buildDoubt('undecided', refusal.message), needsConfirmation: true }
+  return buildDoubt('undecided', 'The transaction was never decided. Recovery rolls it back.')
 }
 
 /**

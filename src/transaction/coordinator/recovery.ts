@@ -40,7 +40,7 @@ import type { DecisionCleaner } from './decision-cleaner.ts'
 import { type GidParts, type GidSource, parseGid, retirementGid } from './global-transaction-id.ts'
 import { readVerdictFromMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { decideAbort, isWrongLog, requireTraceOfOldGid } from './registrations.ts'
+import { decideAbort, isWrongLog, needsTrace, requireTrace, storeTrace } from './registrations.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment-databases.ts'
 
@@ -290,8 +290,7 @@ export class Recovery {
     // Check the commit markers before aborting, because home may have been restored from a backup that is older than the decision.
     if ((await this.#readMarkers(gid, names, pass)) === 'commit')
       return { gid, verdict: 'commit', participants: names, decidedAt: Date.now() }
-    if ((await this.#tryCall(log.name, pass, () => requireTraceOfOldGid(deployment, log, gid).then(() => true))) === undefined)
-      return undefined
+    if ((await this.#tryCall(log.name, pass, () => requireTrace(deployment, log, gid).then(() => true))) === undefined) return undefined
     crashPoint('recovery.before-decide')
     return this.#tryCall(log.name, pass, () => decideAbort(log, gid, names))
   }
@@ -348,7 +347,7 @@ export class Recovery {
    * period, and 'stays' if it must be retained.
    */
   async #cleanUpDecision({ gid, verdict, participants }: Decision, log: DecisionLog, pass: PassState): Promise<'stays' | 'goes'> {
-    const { clock, decisionCleaner, gids, limits, live } = this.#dependencies
+    const { clock, decisionCleaner, deployment, gids, limits, live } = this.#dependencies
     const parts = parseGid(gid)
     if (parts === null || parts.number === 0 || live.has(gid)) return 'stays'
     if (decisionCleaner.has(gid)) return 'goes'
@@ -366,6 +365,8 @@ export class Recovery {
       // the decision itself.
       if (clock.now() - observation.confirmedAt < limits.graceMs) return 'goes'
       if ((await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
+    } else if (isRetired && needsTrace(deployment, log, gid)) {
+      if ((await this.#tryCall(log.name, pass, () => storeTrace(deployment, log, gid))) === undefined) return 'goes'
     }
     decisionCleaner.add({ gid, home: log.name, participants })
     pass.forgotten += 1

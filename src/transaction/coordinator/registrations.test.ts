@@ -51,7 +51,7 @@ class World {
       logs,
       home: 'home',
       recovery: false,
-      ...{ graceMs: 0, retriesMax: 0, phase2WaitMs: 0, closeTimeoutMs: 0 },
+      ...{ graceMs: 0, retriesMax: 0, phase2WaitMs: 0, closeTimeoutMs: crashes ? 0 : 1_000 },
     })
     onTestFinished(() => coordinator.close())
     return coordinator
@@ -118,15 +118,16 @@ describe('recovery', () => {
     const [world, warnings] = [new World(), captureWarnings(/HEADRACE_WRONG_LOG/)]
     const gid = await prepareOldGid(world)
     const coordinator = await world.open(world.home)
-    world.home.decisions.set('shop_n_stranger_abcdef_1', {
-      gid: 'shop_n_stranger_abcdef_1',
+    // This decision belongs to another home of the same coordinator.
+    world.home.decisions.set('shop_n_released_abcdef_1', {
+      gid: 'shop_n_released_abcdef_1',
       verdict: 'abort',
       participants: [],
       decidedAt: 0,
     })
     expect(await coordinator.recover()).toMatchObject({ resolved: [], waiting: [gid] })
-    await expect.poll(() => warnings).toEqual([expect.stringContaining(`headrace tx resolve ${gid} abort`)])
-    expect(await coordinator.doubts()).toMatchObject([{ gid, state: 'undecided', message: warnings[0] }])
+    await expect.poll(() => warnings).toEqual([expect.stringContaining("resolve it with 'abort'")])
+    expect(await coordinator.doubts()).toMatchObject([{ gid, state: 'undecided', needsConfirmation: true, message: warnings[0] }])
     await coordinator.resolveDoubt(gid, 'abort')
     expect(world.wallet.prepared.size).toBe(0)
   })
@@ -139,13 +140,36 @@ describe('recovery', () => {
     expect((await (await world.open(world.home)).recover()).resolved).toEqual([{ gid, participant: 'wallet', end: 'aborted' }])
   })
 
+  it('keeps a trace of a retired coordinator when it deletes its last decision', async () => {
+    const world = new World()
+    const earlier = `shop_n_released_${homeTag('home')}_1`
+    world.home.decisions.set(earlier, { gid: earlier, verdict: 'commit', participants: [], decidedAt: Date.now() })
+    const databases = [world.home, world.wallet].map((store) => new MemoryParticipant(store.name, store, { tables: {} }))
+    await using coordinator = await createCoordinator({
+      deployment: 'shop',
+      databases,
+      recovery: false,
+      forgetEveryMs: 1,
+      isRetired: () => true,
+    })
+    await coordinator.recover()
+    await expect.poll(() => world.home.decisions.has(earlier)).toBe(false)
+    const gid = await prepareOldGid(world)
+    expect((await coordinator.recover()).resolved).toEqual([{ gid, participant: 'wallet', end: 'aborted' }])
+  })
+
   it('stops in the wrong log of the caller, and rolls back in the right one', async () => {
     const world = new World()
     const crashed = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }), 'after-decision')
     const tx = await crashed.begin()
     await tx.database('wallet').insertMany('item', [{ id: 0 }])
     await expect(tx.commit({ decide: () => Promise.reject(new Error('crashed')) })).rejects.toThrow('crashed')
-    await expectRefusal(await world.openWithOwnLog(new MemoryParticipant('home', newStore('home'), { tables: {} })), tx.gid)
+    captureWarnings(/HEADRACE_WRONG_LOG/)
+    const wrong = await world.openWithOwnLog(new MemoryParticipant('home', newStore('home'), { tables: {} }))
+    expect(await wrong.recover()).toMatchObject({ resolved: [], waiting: [tx.gid], away: { home: { code: 'decision-log-differs' } } })
+    // The trace outlives its retention, because a branch needs it.
+    world.pass(26 * hour)
+    await (await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }))).close()
     const right = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }))
     expect((await right.recover()).resolved).toEqual([{ gid: tx.gid, participant: 'wallet', end: 'aborted' }])
   })
@@ -213,16 +237,17 @@ describe('a coordinator', () => {
     await waiting
   })
 
-  it("commits although the caller's own transaction locks its log, and registers afterwards", async () => {
+  it("writes to the caller's log only between transactions, and keeps only the recent traces there", async () => {
     const world = new World()
-    const log = await newFile().connect()
-    onTestFinished(() => log.close())
-    const coordinator = await world.openWithOwnLog(log)
-    const own = await log.begin({ gid: 'own', statementTimeoutMs: minute })
-    const tx = await coordinator.begin({ statementTimeoutMs: hour })
+    const coordinator = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }))
+    await expect.poll(() => registrationsIn(world.home)).toHaveLength(1)
+    const [first] = registrationsIn(world.home)
+    world.pass(26 * hour)
+    const tx = await coordinator.begin()
     await tx.database('wallet').insertMany('item', [{ id: 0 }])
-    await tx.commit({ decide: (prepared) => own.commit({ ...prepared, verdict: 'commit', decidedAt: Date.now() }) })
-    await expect.poll(() => log.decision(registrationKeyOf(tx.gid))).not.toBeNull()
+    await tx.commit({ decide: async () => expect(registrationsIn(world.home)).toEqual([first]) })
+    await coordinator.close()
+    expect(registrationsIn(world.home)).toEqual([expect.not.stringMatching(`${first}$`)])
   })
 
   it('registers once a minute, and not at all for transactions on one database', async () => {

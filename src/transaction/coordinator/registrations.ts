@@ -10,15 +10,18 @@
  * A registration is stored as an abort decision, under a key that is no gid. Any coordinator deletes it after 25 hours,
  * unless a branch of its block is prepared. Deleting it too early only makes recovery stop, so no guarantee depends on a clock.
  *
- * Version 0.4.0 and older stored no registrations. Recovery aborts such a transaction only in a log that has another
- * decision of the same coordinator, which a crash under load leaves behind. Otherwise an operator must confirm the log.
+ * Two kinds of gids have no registration: those of version 0.4.0 and older, and those whose decision the caller stores,
+ * because the caller's own transaction may lock that log. Recovery aborts such a transaction only in a log with a *trace*,
+ * which is any row of the gid's series. Otherwise an operator must confirm the log. An old coordinator that crashes under
+ * load leaves decisions as its trace. In a caller's log, a coordinator stores traces between its transactions, with keys
+ * like those of registrations.
  */
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Deployment } from './deployment-databases.ts'
-import { blockOf, type GidSource, homeTag, parseGid, registeredHomeTag } from './global-transaction-id.ts'
+import { blockOf, type GidSource, homeTag, parseGid, registeredHomeTag, seriesOf } from './global-transaction-id.ts'
 
 const blockMs = 60_000
 /** An hour more than the longest `timeoutMs`. */
@@ -50,20 +53,27 @@ export async function readDecision(log: DecisionLog, gid: string): Promise<Decis
   )
 }
 
-/**
- * Throws 'decision-log-differs' if the gid is from a release without registrations, and nothing shows that its coordinator
- * used this log. The record that retires a coordinator counts too, and is stored before its decisions are deleted.
- */
-export async function requireTraceOfOldGid(deployment: Deployment, log: DecisionLog, gid: string): Promise<void> {
-  const parts = parseGid(gid)
-  if (deployment.isOfApp === true || parts?.home !== homeTag(log.name)) return
-  if ((await log.decisions(`${deployment.prefix}${parts.node}_${parts.incarnation}_`, 1)).length > 0) return
+export const needsTrace = ({ isOfApp }: Deployment, log: DecisionLog, gid: string): boolean =>
+  isOfApp !== true && parseGid(gid)?.home === homeTag(log.name)
+
+/** Throws 'decision-log-differs' if the gid needs a trace, and the log has none. */
+export async function requireTrace(deployment: Deployment, log: DecisionLog, gid: string): Promise<void> {
+  if (!needsTrace(deployment, log, gid)) return
+  // Recovery stores a trace before it deletes the decisions, so they are read first.
+  for (const prefix of ['', keyPrefix]) if ((await log.decisions(prefix + seriesOf(gid), 1)).length > 0) return
   throw new HeadraceError(
     'decision-log-differs',
-    `'${gid}' is from Headrace 0.4.0 or older, and '${log.name}' has no record of its coordinator. Check the URL, path or prefix of '${log.name}'. If that coordinator used it, the transaction was never decided. Then run: headrace tx resolve ${gid} abort`,
+    `'${log.name}' has no record of the coordinator of '${gid}', so recovery leaves that transaction prepared. Check the URL, path or prefix of '${log.name}'. If that coordinator used it, the transaction was never decided. Then resolve it with 'abort', which also confirms the log for the coordinator's other transactions.`,
     { details: { gid, home: log.name } },
   )
 }
+
+/** Keeps a trace of the gid's series in the log, when its decisions are deleted. */
+export const storeTrace = (deployment: Deployment, log: DecisionLog, gid: string): Promise<Decision> =>
+  log.decideAbort(`${keyPrefix}${seriesOf(gid)}0`, preparingNamesOf(deployment))
+
+const preparingNamesOf = ({ participants }: Deployment): string[] =>
+  [...participants.values()].filter((each) => each.canPrepare).map((each) => each.name)
 
 /** Like `log.decideAbort`, but throws 'decision-log-differs'. */
 export async function decideAbort(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Decision> {
@@ -74,8 +84,11 @@ export async function decideAbort(log: DecisionLog, gid: string, participants: r
 export class Registrations {
   readonly #deployment: Deployment
   readonly #gids: GidSource
-  /** By the name of the log. */
-  readonly #tags: ReadonlyMap<string, string>
+  /** The home tags of the logs that get registrations, by name. */
+  readonly #tags = new Map<string, string>()
+  readonly #callerLogs: DecisionLog[] = []
+  #tracedAt = 0
+  #traces = 0
   readonly #storedKeys = new Set<string>()
   /** By the wall clock, which also advances while the machine is suspended. */
   #blockStartedAt = Date.now()
@@ -83,17 +96,34 @@ export class Registrations {
   constructor(deployment: Deployment, gids: GidSource) {
     this.#deployment = deployment
     this.#gids = gids
-    this.#tags = new Map([...deployment.logs.keys()].map((name) => [name, registeredHomeTag(name)]))
+    for (const [name, log] of deployment.isOfApp === true ? [] : deployment.logs) {
+      if (deployment.isExternal(name) && log.beginDecision === undefined) this.#callerLogs.push(log)
+      else this.#tags.set(name, registeredHomeTag(name))
+    }
   }
 
-  /** Returns a new gid that must be registered before it is prepared. */
-  nextGid(home: string): string {
+  /** Stores a trace in each log of the caller, at most once a minute. Returns null if none is due. Never rejects. */
+  traceIfDue(): Promise<unknown> | null {
+    if (this.#callerLogs.length === 0 || Math.abs(Date.now() - this.#tracedAt) < blockMs) return null
+    this.#tracedAt = Date.now()
+    const number = (++this.#traces).toString(36)
+    const store = async (log: DecisionLog): Promise<void> => {
+      const key = keyPrefix + this.#gids.series(homeTag(log.name)) + number
+      await this.#prune(log, (await log.decideAbort(key, preparingNamesOf(this.#deployment))).decidedAt)
+    }
+    return Promise.allSettled(this.#callerLogs.map(store))
+  }
+
+  /** Returns a new gid that must be registered before it is prepared. Returns null if `home` gets no registrations. */
+  nextGid(home: string): string | null {
+    const tag = this.#tags.get(home)
+    if (tag === undefined) return null
     const now = Date.now()
     if (Math.abs(now - this.#blockStartedAt) >= blockMs) {
       this.#gids.endBlock()
       this.#blockStartedAt = now
     }
-    return this.#gids.next(this.#tags.get(home) as string)
+    return this.#gids.next(tag)
   }
 
   /** Returns null if the registration is known to be stored. `waitMs` limits the wait for SQLite's write lock. */
@@ -103,8 +133,7 @@ export class Registrations {
   }
 
   async #store(log: DecisionLog, key: string, waitMs: number): Promise<void> {
-    const names = [...this.#deployment.participants.values()].filter((each) => each.canPrepare).map((each) => each.name)
-    const { decidedAt } = await log.decideAbort(key, names, waitMs).catch((error: unknown) => {
+    const { decidedAt } = await log.decideAbort(key, preparingNamesOf(this.#deployment), waitMs).catch((error: unknown) => {
       // The transaction itself has prepared nothing, so its result is known.
       const isUnknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
       throw isUnknown ? new HeadraceError('engine-unavailable', `'${log.name}' has not confirmed a write.`, { cause: error }) : error
@@ -129,7 +158,11 @@ export class Registrations {
     )
     if (old.length === 0) return
     const prepared = await Promise.all([...participants.values()].filter((each) => each.canPrepare).map((each) => each.prepared(prefix)))
-    const needed = new Set(prepared.flat().map(({ gid }) => registrationKeyOf(gid)))
+    // One trace of a series is enough.
+    const lastTraces = new Map(old.map(({ gid }) => [seriesOf(gid), gid]))
+    const keyFor = (gid: string) =>
+      needsTrace(this.#deployment, log, gid) ? lastTraces.get(keyPrefix + seriesOf(gid)) : registrationKeyOf(gid)
+    const needed = new Set(prepared.flat().map(({ gid }) => keyFor(gid)))
     await log.forget(old.map(({ gid }) => gid).filter((key) => !needed.has(key)))
   }
 }
