@@ -20,7 +20,7 @@ import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { offerAttention } from '../../std/attention-sources.ts'
-import { CloseDeadline, processClock } from '../clock.ts'
+import { CloseDeadline, processClock, withClockTimeout } from '../clock.ts'
 import type {
   BeginOptions,
   Coordinator,
@@ -64,6 +64,8 @@ const transientCodes: ReadonlySet<string> = new Set([
   'transaction-aborted',
 ])
 
+const registerEveryMs = 1_000
+
 const coordinatorOptionNames = [
   ...['deployment', 'databases', 'logs', 'node', 'epoch', 'home', 'recovery', 'isRetired', 'clock', 'random', 'randomInt'],
   ...Object.keys(coordinatorLimitTable),
@@ -98,7 +100,9 @@ export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: 
       },
     )
   }
-  return new OpenCoordinator(deployment, limits, options)
+  const coordinator = new OpenCoordinator(deployment, limits, options)
+  await coordinator.startRegistering()
+  return coordinator
 }
 
 /** A `transaction()` callback inside which the current code is running. `outer` is the enclosing callback, if there is one. */
@@ -162,7 +166,7 @@ class OpenCoordinator implements AppCoordinator {
       phaseTwo,
       decisionCleaner,
       unconfirmedCommits,
-      registrations: new Registrations(deployment, gids),
+      registrations: new Registrations(deployment, gids, this.#lifetime.signal),
       stats: new StatsCollector(),
       live: new Set(),
     }
@@ -187,7 +191,15 @@ class OpenCoordinator implements AppCoordinator {
       heuristicGids: () => this.#recovery.heuristicGids,
     })
     offerAttention(this.#lifetime, () => [source])
-    this.#traceIfDue()
+  }
+
+  /** Starts the registrations in the logs that the caller writes. Such a log does not have to be available yet. */
+  async startRegistering(): Promise<void> {
+    const { clock, registrations } = this.#dependencies
+    if (registrations.callerLogs.length === 0) return
+    // Detached, so that `close()` does not wait for a log that hangs.
+    this.#lifetime.every(registerEveryMs, 'idle', () => detach(registrations.registerAhead()))
+    await withClockTimeout(clock, registrations.registerAhead(), registerEveryMs, undefined)
   }
 
   get counts(): Coordinator['counts'] {
@@ -320,7 +332,6 @@ class OpenCoordinator implements AppCoordinator {
     const onEnd = (): void => {
       release()
       this.#slots.release()
-      this.#traceIfDue()
     }
     // The transaction may have been cancelled since it acquired its concurrency slot. `OpenTransaction` would miss that, because
     // its listener is called only for a later cancellation.
@@ -335,7 +346,7 @@ class OpenCoordinator implements AppCoordinator {
       names,
       gid,
       home,
-      needsRegistration: registeredGid !== null,
+      needsRegistration: registeredGid !== null && !registrations.callerLogs.includes(home as string),
       epochs,
       statementTimeoutMs,
       lockTimeoutMs,
@@ -344,11 +355,6 @@ class OpenCoordinator implements AppCoordinator {
       onEnd,
       startedAt: clock.now(),
     })
-  }
-
-  #traceIfDue(): void {
-    const tracing = this.#lifetime.isClosed ? null : this.#dependencies.registrations.traceIfDue()
-    if (tracing !== null) detach(this.#lifetime.track(tracing))
   }
 
   #homeFor(names: readonly string[], requestedHome: string | undefined): string | null {

@@ -26,7 +26,7 @@ const nodePattern = /^[a-z0-9]{1,10}$/
 const partsPattern = /^([a-z][a-z0-9]{0,11})_([a-z0-9]{1,10})_([a-z0-9]{8,19})_([a-z0-9]{6})_([a-z0-9]{1,8})$/
 const randomLength = 8
 const numberMax = 36 ** 8 - 1
-const blockSize = 36 ** 3
+const blockSize = 36 ** 4
 /**
  * The number of its own incarnations (instance ids) that a coordinator remembers. A coordinator starts a new
  * incarnation only after another process has declared it dead, or when its sequence numbers run out.
@@ -62,10 +62,7 @@ export function homeTag(name: string): string {
 export const registeredHomeTag = (name: string): string => nameTag(`${name}/registered`)
 
 /** Returns the part that all gids of a block share (`registrations.ts`). */
-export const blockOf = (gid: string): string => gid.replace(/[a-z0-9]{1,3}$/, '')
-
-/** Returns the part that all gids of one incarnation and home share. */
-export const seriesOf = (gid: string): string => gid.replace(/[a-z0-9]+$/, '')
+export const blockOf = (gid: string): string => gid.replace(/[a-z0-9]{1,4}$/, '')
 
 export function checkDeployment(deployment: unknown): asserts deployment is string {
   if (typeof deployment === 'string' && deploymentPattern.test(deployment)) return
@@ -130,19 +127,23 @@ export class GidSource {
   next(home: string): string {
     if (this.#sequence >= numberMax) this.renew()
     this.#sequence += 1
-    const gid = this.series(home) + this.#sequence.toString(36)
+    const gid = this.#format(home, this.#sequence)
     if (!gidPattern.test(gid)) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
     return gid
   }
 
-  /** Returns `seriesOf` the next gid. */
-  series(home: string): string {
-    return `${this.#options.deployment}_${this.#options.node}_${this.incarnation}_${home}_`
+  /** Returns a gid of the block in which the next gid will be, or of the block after that one. */
+  peek(home: string, blocksAhead: 0 | 1): string {
+    return this.#format(home, this.#sequence + 1 + blocksAhead * blockSize)
   }
 
-  /** Skips the remaining numbers of the current block. */
+  #format(home: string, number: number): string {
+    return `${this.#options.deployment}_${this.#options.node}_${this.incarnation}_${home}_${number.toString(36)}`
+  }
+
+  /** Skips the remaining numbers of the block in which the next gid would be. */
   endBlock(): void {
-    this.#sequence += blockSize - 1 - (this.#sequence % blockSize)
+    this.#sequence += blockSize - ((this.#sequence + 1) % blockSize)
   }
 
   /** Returns true if this coordinator generated the gid. */

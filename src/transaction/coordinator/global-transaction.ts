@@ -54,6 +54,7 @@ export interface TransactionStart {
   readonly names: readonly string[]
   readonly gid: string
   readonly home: string | null
+  /** True if the transaction itself must store the registration of its gid. */
   readonly needsRegistration: boolean
   readonly epochs: readonly PartitionEpoch[]
   readonly statementTimeoutMs: number

@@ -49,7 +49,7 @@ export interface Doubt {
   readonly branches: readonly DoubtBranch[]
   /** The time when the first branch was prepared or the decision was made, in milliseconds since 1970, by a database's clock. */
   readonly since: number | null
-  /** Set if the transaction is undecided in a log that may be the wrong one. An operator confirms the log by resolving it. */
+  /** Set if the transaction is undecided in a log that may be the wrong one. Only an operator can resolve it. */
   readonly needsConfirmation?: true
   /** A message for the operator that explains the state and says what to do. */
   readonly message: string

@@ -40,7 +40,7 @@ import type { DecisionCleaner } from './decision-cleaner.ts'
 import { type GidParts, type GidSource, parseGid, retirementGid } from './global-transaction-id.ts'
 import { readVerdictFromMarkers } from './markers.ts'
 import type { CoordinatorLimits } from './options.ts'
-import { decideAbort, isWrongLog, needsTrace, requireTrace, storeTrace } from './registrations.ts'
+import { decideAbort, isOfOldRelease, isWrongLog, requireTrace } from './registrations.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Deployment } from './deployment-databases.ts'
 
@@ -365,8 +365,9 @@ export class Recovery {
       // the decision itself.
       if (clock.now() - observation.confirmedAt < limits.graceMs) return 'goes'
       if ((await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
-    } else if (isRetired && needsTrace(deployment, log, gid)) {
-      if ((await this.#tryCall(log.name, pass, () => storeTrace(deployment, log, gid))) === undefined) return 'goes'
+    } else if (verdict === 'commit' && isOfOldRelease(deployment, log, gid)) {
+      // This decision may be the last trace of its coordinator.
+      if ((await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
     }
     decisionCleaner.add({ gid, home: log.name, participants })
     pass.forgotten += 1

@@ -51,7 +51,7 @@ class World {
       logs,
       home: 'home',
       recovery: false,
-      ...{ graceMs: 0, retriesMax: 0, phase2WaitMs: 0, closeTimeoutMs: crashes ? 0 : 1_000 },
+      ...{ graceMs: 0, retriesMax: 0, phase2WaitMs: 0, closeTimeoutMs: 0 },
     })
     onTestFinished(() => coordinator.close())
     return coordinator
@@ -118,10 +118,12 @@ describe('recovery', () => {
     const [world, warnings] = [new World(), captureWarnings(/HEADRACE_WRONG_LOG/)]
     const gid = await prepareOldGid(world)
     const coordinator = await world.open(world.home)
-    // This decision belongs to another home of the same coordinator.
+    // Neither an abort nor the decision of another home is a trace.
+    const aborted = gid.replace(/2$/, '1')
+    world.home.decisions.set(aborted, { gid: aborted, verdict: 'abort', participants: [], decidedAt: 0 })
     world.home.decisions.set('shop_n_released_abcdef_1', {
       gid: 'shop_n_released_abcdef_1',
-      verdict: 'abort',
+      verdict: 'commit',
       participants: [],
       decidedAt: 0,
     })
@@ -132,7 +134,7 @@ describe('recovery', () => {
     expect(world.wallet.prepared.size).toBe(0)
   })
 
-  it("rolls an older release's transaction back if the log has a record of its coordinator", async () => {
+  it("rolls an older release's transaction back if the log has a trace of its coordinator", async () => {
     const world = new World()
     const gid = await prepareOldGid(world)
     const earlier = gid.replace(/2$/, '1')
@@ -164,12 +166,7 @@ describe('recovery', () => {
     const tx = await crashed.begin()
     await tx.database('wallet').insertMany('item', [{ id: 0 }])
     await expect(tx.commit({ decide: () => Promise.reject(new Error('crashed')) })).rejects.toThrow('crashed')
-    captureWarnings(/HEADRACE_WRONG_LOG/)
-    const wrong = await world.openWithOwnLog(new MemoryParticipant('home', newStore('home'), { tables: {} }))
-    expect(await wrong.recover()).toMatchObject({ resolved: [], waiting: [tx.gid], away: { home: { code: 'decision-log-differs' } } })
-    // The trace outlives its retention, because a branch needs it.
-    world.pass(26 * hour)
-    await (await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }))).close()
+    await expectRefusal(await world.openWithOwnLog(new MemoryParticipant('home', newStore('home'), { tables: {} })), tx.gid)
     const right = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }))
     expect((await right.recover()).resolved).toEqual([{ gid: tx.gid, participant: 'wallet', end: 'aborted' }])
   })
@@ -237,17 +234,23 @@ describe('a coordinator', () => {
     await waiting
   })
 
-  it("writes to the caller's log only between transactions, and keeps only the recent traces there", async () => {
+  it("registers each block in the caller's log before the block begins, and repeats a failed registration", async () => {
+    vi.useFakeTimers({ toFake: ['setTimeout', 'setInterval', 'clearTimeout', 'clearInterval'] })
+    onTestFinished(() => void vi.useRealTimers())
     const world = new World()
-    const coordinator = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {} }))
-    await expect.poll(() => registrationsIn(world.home)).toHaveLength(1)
-    const [first] = registrationsIn(world.home)
-    world.pass(26 * hour)
-    const tx = await coordinator.begin()
-    await tx.database('wallet').insertMany('item', [{ id: 0 }])
-    await tx.commit({ decide: async () => expect(registrationsIn(world.home)).toEqual([first]) })
-    await coordinator.close()
-    expect(registrationsIn(world.home)).toEqual([expect.not.stringMatching(`${first}$`)])
+    const faults: ('lost-before' | null)[] = ['lost-before']
+    const fault = (call: string) => (call === 'decideAbort' ? (faults.shift() ?? null) : null)
+    const coordinator = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {}, fault }))
+    const keys = new Set<string>()
+    for (let round = 0; round < 3; round++) {
+      await vi.advanceTimersByTimeAsync(1_000)
+      await using tx = await coordinator.begin()
+      keys.add(registrationKeyOf(tx.gid))
+      expect(registrationsIn(world.home)).toEqual([...keys])
+      world.pass(55_000)
+    }
+    expect(keys.size).toBe(3)
+    vi.useRealTimers()
   })
 
   it('registers once a minute, and not at all for transactions on one database', async () => {

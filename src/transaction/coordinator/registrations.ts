@@ -2,7 +2,7 @@
  * Lets recovery recognise a log that a transaction did not use. A missing decision means "undecided" only in the right
  * log. Another database, another etcd prefix, a new SQLite file and a restored backup lack the decision too.
  *
- * A *block* is a run of gids whose numbers differ only in their last three digits. A coordinator begins a new block every
+ * A *block* is a run of gids whose numbers differ only in their last four digits. A coordinator begins a new block every
  * minute. Before it prepares a branch, it stores the *registration* of the gid's block in the gid's log. A log without
  * that registration decides nothing for the gid. A copy of the log that is a minute older than the transaction is
  * therefore a wrong log too.
@@ -10,24 +10,27 @@
  * A registration is stored as an abort decision, under a key that is no gid. Any coordinator deletes it after 25 hours,
  * unless a branch of its block is prepared. Deleting it too early only makes recovery stop, so no guarantee depends on a clock.
  *
- * Two kinds of gids have no registration: those of version 0.4.0 and older, and those whose decision the caller stores,
- * because the caller's own transaction may lock that log. Recovery aborts such a transaction only in a log with a *trace*,
- * which is any row of the gid's series. Otherwise an operator must confirm the log. An old coordinator that crashes under
- * load leaves decisions as its trace. In a caller's log, a coordinator stores traces between its transactions, with keys
- * like those of registrations.
+ * A transaction cannot wait for a log in which the caller stores the decisions, because the caller's own transaction may lock
+ * that log. So a timer registers each block there shortly before the block begins.
+ *
+ * Version 0.4.0 and older stored no registrations. Recovery aborts such a transaction only in a log with a *trace* of its
+ * coordinator: a decision to commit, or the record of its retirement. Otherwise an operator must confirm the log.
  */
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Deployment } from './deployment-databases.ts'
-import { blockOf, type GidSource, homeTag, parseGid, registeredHomeTag, seriesOf } from './global-transaction-id.ts'
+import { blockOf, type GidSource, homeTag, parseGid, registeredHomeTag } from './global-transaction-id.ts'
 
 const blockMs = 60_000
 /** An hour more than the longest `timeoutMs`. */
 const retentionMs = 25 * 3_600_000
 /** The retention of a registration that names a database which this coordinator does not have, and so cannot check. */
 const foreignRetentionMs = 30 * 24 * 3_600_000
+/** The next block is registered this long before the current block would end. */
+const aheadMs = 10_000
+const traceRowsMax = 1_000
 const prunePageRows = 100
 const cachedMax = 100
 /** No deployment's name begins with a digit. */
@@ -53,27 +56,22 @@ export async function readDecision(log: DecisionLog, gid: string): Promise<Decis
   )
 }
 
-export const needsTrace = ({ isOfApp }: Deployment, log: DecisionLog, gid: string): boolean =>
+/** Every other gid that a standalone coordinator prepares has `registeredHomeTag`. */
+export const isOfOldRelease = ({ isOfApp }: Deployment, log: DecisionLog, gid: string): boolean =>
   isOfApp !== true && parseGid(gid)?.home === homeTag(log.name)
 
-/** Throws 'decision-log-differs' if the gid needs a trace, and the log has none. */
+/** Throws 'decision-log-differs' if the gid is of an old release, and the log has no trace of its coordinator. */
 export async function requireTrace(deployment: Deployment, log: DecisionLog, gid: string): Promise<void> {
-  if (!needsTrace(deployment, log, gid)) return
-  // Recovery stores a trace before it deletes the decisions, so they are read first.
-  for (const prefix of ['', keyPrefix]) if ((await log.decisions(prefix + seriesOf(gid), 1)).length > 0) return
+  if (!isOfOldRelease(deployment, log, gid)) return
+  // An abort proves nothing, because an operator or an old release may have stored it in the wrong log.
+  const rows = await log.decisions(gid.slice(0, gid.lastIndexOf('_') + 1), traceRowsMax)
+  if (rows.some((row) => row.verdict === 'commit' || parseGid(row.gid)?.number === 0)) return
   throw new HeadraceError(
     'decision-log-differs',
-    `'${log.name}' has no record of the coordinator of '${gid}', so recovery leaves that transaction prepared. Check the URL, path or prefix of '${log.name}'. If that coordinator used it, the transaction was never decided. Then resolve it with 'abort', which also confirms the log for the coordinator's other transactions.`,
+    `'${gid}' is from Headrace 0.4.0 or older, and '${log.name}' has no record of its coordinator, so recovery leaves it prepared. Check the URL, path or prefix of '${log.name}'. If that coordinator used it, the transaction was never decided. Then resolve it with 'abort'.`,
     { details: { gid, home: log.name } },
   )
 }
-
-/** Keeps a trace of the gid's series in the log, when its decisions are deleted. */
-export const storeTrace = (deployment: Deployment, log: DecisionLog, gid: string): Promise<Decision> =>
-  log.decideAbort(`${keyPrefix}${seriesOf(gid)}0`, preparingNamesOf(deployment))
-
-const preparingNamesOf = ({ participants }: Deployment): string[] =>
-  [...participants.values()].filter((each) => each.canPrepare).map((each) => each.name)
 
 /** Like `log.decideAbort`, but throws 'decision-log-differs'. */
 export async function decideAbort(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Decision> {
@@ -84,56 +82,69 @@ export async function decideAbort(log: DecisionLog, gid: string, participants: r
 export class Registrations {
   readonly #deployment: Deployment
   readonly #gids: GidSource
-  /** The home tags of the logs that get registrations, by name. */
-  readonly #tags = new Map<string, string>()
-  readonly #callerLogs: DecisionLog[] = []
-  #tracedAt = 0
-  #traces = 0
+  readonly #closed: AbortSignal
+  /** By the name of the log. */
+  readonly #tags: ReadonlyMap<string, string>
+  /** The names of the logs in which the caller stores the decisions. */
+  readonly callerLogs: readonly string[]
   readonly #storedKeys = new Set<string>()
   /** By the wall clock, which also advances while the machine is suspended. */
   #blockStartedAt = Date.now()
+  #registeringAhead: Promise<void> | null = null
 
-  constructor(deployment: Deployment, gids: GidSource) {
+  constructor(deployment: Deployment, gids: GidSource, closed: AbortSignal) {
     this.#deployment = deployment
     this.#gids = gids
-    for (const [name, log] of deployment.isOfApp === true ? [] : deployment.logs) {
-      if (deployment.isExternal(name) && log.beginDecision === undefined) this.#callerLogs.push(log)
-      else this.#tags.set(name, registeredHomeTag(name))
-    }
-  }
-
-  /** Stores a trace in each log of the caller, at most once a minute. Returns null if none is due. Never rejects. */
-  traceIfDue(): Promise<unknown> | null {
-    if (this.#callerLogs.length === 0 || Math.abs(Date.now() - this.#tracedAt) < blockMs) return null
-    this.#tracedAt = Date.now()
-    const number = (++this.#traces).toString(36)
-    const store = async (log: DecisionLog): Promise<void> => {
-      const key = keyPrefix + this.#gids.series(homeTag(log.name)) + number
-      await this.#prune(log, (await log.decideAbort(key, preparingNamesOf(this.#deployment))).decidedAt)
-    }
-    return Promise.allSettled(this.#callerLogs.map(store))
+    this.#closed = closed
+    const logs = deployment.isOfApp === true ? [] : [...deployment.logs.values()]
+    this.#tags = new Map(logs.map(({ name }) => [name, registeredHomeTag(name)]))
+    this.callerLogs = logs.filter((log) => deployment.isExternal(log.name) && log.beginDecision === undefined).map(({ name }) => name)
   }
 
   /** Returns a new gid that must be registered before it is prepared. Returns null if `home` gets no registrations. */
   nextGid(home: string): string | null {
     const tag = this.#tags.get(home)
     if (tag === undefined) return null
-    const now = Date.now()
-    if (Math.abs(now - this.#blockStartedAt) >= blockMs) {
-      this.#gids.endBlock()
-      this.#blockStartedAt = now
-    }
+    if (this.#blockAgeMs >= blockMs) this.#endBlock()
     return this.#gids.next(tag)
   }
 
+  /** Registers the current block in the caller's logs, and moves to the next block when that is due. Never rejects. */
+  registerAhead(): Promise<void> {
+    this.#registeringAhead ??= this.#registerAhead().finally(() => {
+      this.#registeringAhead = null
+    })
+    return this.#registeringAhead
+  }
+
+  async #registerAhead(): Promise<void> {
+    const registerAll = async (blocksAhead: 0 | 1): Promise<boolean> => {
+      const stores = this.callerLogs.map(async (name) => this.register(name, this.#gids.peek(this.#tags.get(name) as string, blocksAhead)))
+      return (await Promise.allSettled(stores)).every(({ status }) => status === 'fulfilled')
+    }
+    const startedAt = this.#blockStartedAt
+    if (!(await registerAll(0)) || this.#blockAgeMs < blockMs - aheadMs || this.#closed.aborted) return
+    if ((await registerAll(1)) && this.#blockStartedAt === startedAt) this.#endBlock()
+  }
+
+  get #blockAgeMs(): number {
+    return Math.abs(Date.now() - this.#blockStartedAt)
+  }
+
+  #endBlock(): void {
+    this.#gids.endBlock()
+    this.#blockStartedAt = Date.now()
+  }
+
   /** Returns null if the registration is known to be stored. `waitMs` limits the wait for SQLite's write lock. */
-  register(home: string, gid: string, waitMs: number): Promise<void> | null {
+  register(home: string, gid: string, waitMs?: number): Promise<void> | null {
     const key = registrationKeyOf(gid)
     return this.#storedKeys.has(key) ? null : this.#store(this.#deployment.logs.get(home) as DecisionLog, key, waitMs)
   }
 
-  async #store(log: DecisionLog, key: string, waitMs: number): Promise<void> {
-    const { decidedAt } = await log.decideAbort(key, preparingNamesOf(this.#deployment), waitMs).catch((error: unknown) => {
+  async #store(log: DecisionLog, key: string, waitMs: number | undefined): Promise<void> {
+    const names = [...this.#deployment.participants.values()].filter((each) => each.canPrepare).map((each) => each.name)
+    const { decidedAt } = await log.decideAbort(key, names, waitMs).catch((error: unknown) => {
       // The transaction itself has prepared nothing, so its result is known.
       const isUnknown = HeadraceError.is(error) && error.code === 'transaction-unknown'
       throw isUnknown ? new HeadraceError('engine-unavailable', `'${log.name}' has not confirmed a write.`, { cause: error }) : error
@@ -150,6 +161,7 @@ export class Registrations {
     let page: Decision[] = []
     // The oldest rows may all have to stay.
     for (let limit = prunePageRows; ; limit *= 2) {
+      this.#closed.throwIfAborted()
       page = await log.decisions(keyPrefix + prefix, limit)
       if (page.length < limit || now - (page.at(-1) as Decision).decidedAt <= retentionMs) break
     }
@@ -158,11 +170,8 @@ export class Registrations {
     )
     if (old.length === 0) return
     const prepared = await Promise.all([...participants.values()].filter((each) => each.canPrepare).map((each) => each.prepared(prefix)))
-    // One trace of a series is enough.
-    const lastTraces = new Map(old.map(({ gid }) => [seriesOf(gid), gid]))
-    const keyFor = (gid: string) =>
-      needsTrace(this.#deployment, log, gid) ? lastTraces.get(keyPrefix + seriesOf(gid)) : registrationKeyOf(gid)
-    const needed = new Set(prepared.flat().map(({ gid }) => keyFor(gid)))
+    const needed = new Set(prepared.flat().map(({ gid }) => registrationKeyOf(gid)))
+    this.#closed.throwIfAborted()
     await log.forget(old.map(({ gid }) => gid).filter((key) => !needed.has(key)))
   }
 }
