@@ -346,7 +346,7 @@ class OpenCoordinator implements AppCoordinator {
       names,
       gid,
       home,
-      needsRegistration: registeredGid !== null && !registrations.callerLogs.includes(home as string),
+      needsRegistration: registeredGid !== null,
       epochs,
       statementTimeoutMs,
       lockTimeoutMs,

@@ -54,7 +54,6 @@ export interface TransactionStart {
   readonly names: readonly string[]
   readonly gid: string
   readonly home: string | null
-  /** True if the transaction itself must store the registration of its gid. */
   readonly needsRegistration: boolean
   readonly epochs: readonly PartitionEpoch[]
   readonly statementTimeoutMs: number

@@ -253,6 +253,24 @@ describe('a coordinator', () => {
     vi.useRealTimers()
   })
 
+  it("prepares nothing without a registration in the caller's log, and stores it itself if the timer has failed", async () => {
+    const world = new World()
+    let isDown = true
+    const fault = (call: string) => (isDown && call === 'decideAbort' ? ('lost-before' as const) : null)
+    const coordinator = await world.openWithOwnLog(new MemoryParticipant('home', world.home, { tables: {}, fault }))
+    const decide = vi.fn(async () => registrationsIn(world.home))
+    const commit = async () => {
+      const tx = await coordinator.begin()
+      await tx.database('wallet').insertMany('item', [{ id: 0 }])
+      return tx.commit({ decide })
+    }
+    await expect(commit()).rejects.toMatchObject({ code: 'engine-unavailable' })
+    expect(decide).not.toHaveBeenCalled()
+    isDown = false
+    const { gid, decided } = await commit()
+    expect(decided).toEqual([registrationKeyOf(gid)])
+  })
+
   it('registers once a minute, and not at all for transactions on one database', async () => {
     const world = new World()
     const coordinator = await world.open(world.home)

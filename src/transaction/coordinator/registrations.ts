@@ -10,8 +10,8 @@
  * A registration is stored as an abort decision, under a key that is no gid. Any coordinator deletes it after 25 hours,
  * unless a branch of its block is prepared. Deleting it too early only makes recovery stop, so no guarantee depends on a clock.
  *
- * A transaction cannot wait for a log in which the caller stores the decisions, because the caller's own transaction may lock
- * that log. So a timer registers each block there shortly before the block begins.
+ * If the caller stores the decisions in a log, the caller's own transaction may lock that log. So a timer registers each
+ * block there shortly before the block begins, and a commit has to do so only if the timer has failed.
  *
  * Version 0.4.0 and older stored no registrations. Recovery aborts such a transaction only in a log with a *trace* of its
  * coordinator: a decision to commit, or the record of its retirement. Otherwise an operator must confirm the log.
@@ -21,7 +21,7 @@ import { dropOldest } from '../../std/collections/drop-oldest.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Deployment } from './deployment-databases.ts'
-import { blockOf, type GidSource, homeTag, parseGid, registeredHomeTag } from './global-transaction-id.ts'
+import { blockOf, type GidParts, type GidSource, homeTag, parseGid, registeredHomeTag, retirementGid } from './global-transaction-id.ts'
 
 const blockMs = 60_000
 /** An hour more than the longest `timeoutMs`. */
@@ -65,7 +65,9 @@ export async function requireTrace(deployment: Deployment, log: DecisionLog, gid
   if (!isOfOldRelease(deployment, log, gid)) return
   // An abort proves nothing, because an operator or an old release may have stored it in the wrong log.
   const rows = await log.decisions(gid.slice(0, gid.lastIndexOf('_') + 1), traceRowsMax)
-  if (rows.some((row) => row.verdict === 'commit' || parseGid(row.gid)?.number === 0)) return
+  if (rows.some(({ verdict }) => verdict === 'commit')) return
+  // A coordinator is retired before its decisions are deleted, so this read comes last.
+  if ((await log.decision(retirementGid(parseGid(gid) as GidParts))) !== null) return
   throw new HeadraceError(
     'decision-log-differs',
     `'${gid}' is from Headrace 0.4.0 or older, and '${log.name}' has no record of its coordinator, so recovery leaves it prepared. Check the URL, path or prefix of '${log.name}'. If that coordinator used it, the transaction was never decided. Then resolve it with 'abort'.`,
@@ -118,13 +120,15 @@ export class Registrations {
   }
 
   async #registerAhead(): Promise<void> {
-    const registerAll = async (blocksAhead: 0 | 1): Promise<boolean> => {
-      const stores = this.callerLogs.map(async (name) => this.register(name, this.#gids.peek(this.#tags.get(name) as string, blocksAhead)))
-      return (await Promise.allSettled(stores)).every(({ status }) => status === 'fulfilled')
-    }
+    const registerAll = (blocksAhead: 0 | 1): Promise<unknown> =>
+      Promise.allSettled(
+        this.callerLogs.map(async (name) => this.register(name, this.#gids.peek(this.#tags.get(name) as string, blocksAhead))),
+      )
     const startedAt = this.#blockStartedAt
-    if (!(await registerAll(0)) || this.#blockAgeMs < blockMs - aheadMs || this.#closed.aborted) return
-    if ((await registerAll(1)) && this.#blockStartedAt === startedAt) this.#endBlock()
+    await registerAll(0)
+    if (this.#blockAgeMs < blockMs - aheadMs || this.#closed.aborted) return
+    await registerAll(1)
+    if (this.#blockStartedAt === startedAt) this.#endBlock()
   }
 
   get #blockAgeMs(): number {
@@ -172,6 +176,7 @@ export class Registrations {
     const prepared = await Promise.all([...participants.values()].filter((each) => each.canPrepare).map((each) => each.prepared(prefix)))
     const needed = new Set(prepared.flat().map(({ gid }) => registrationKeyOf(gid)))
     this.#closed.throwIfAborted()
-    await log.forget(old.map(({ gid }) => gid).filter((key) => !needed.has(key)))
+    const unneeded = old.map(({ gid }) => gid).filter((key) => !needed.has(key))
+    if (unneeded.length > 0) await log.forget(unneeded)
   }
 }
