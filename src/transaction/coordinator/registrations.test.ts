@@ -253,6 +253,22 @@ describe('a coordinator', () => {
     vi.useRealTimers()
   })
 
+  it("keeps its block while the next one cannot be registered in the caller's log, and sends a hung registration once", async () => {
+    vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval'] })
+    onTestFinished(() => void vi.useRealTimers())
+    const world = new World()
+    const log = new MemoryParticipant('home', world.home, { tables: {} })
+    const coordinator = await world.openWithOwnLog(log)
+    const calls = vi
+      .spyOn(log, 'decideAbort')
+      .mockRejectedValueOnce(new Error('busy'))
+      .mockReturnValue(new Promise(() => undefined))
+    world.pass(51_000)
+    await vi.advanceTimersByTimeAsync(5_000)
+    await using tx = await coordinator.begin()
+    expect([registrationsIn(world.home), calls.mock.calls.length]).toEqual([[registrationKeyOf(tx.gid)], 2])
+  })
+
   it("prepares nothing without a registration in the caller's log, and stores it itself if the timer has failed", async () => {
     const world = new World()
     let isDown = true

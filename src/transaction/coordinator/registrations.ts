@@ -32,7 +32,8 @@ const foreignRetentionMs = 30 * 24 * 3_600_000
 const aheadMs = 10_000
 const traceRowsMax = 1_000
 const prunePageRows = 100
-const cachedMax = 100
+/** More than the blocks of the retention time, so that no key is stored twice. A second write could vouch for a restored log. */
+const cachedPerLogMax = 2_000
 /** No deployment's name begins with a digit. */
 const keyPrefix = '0_'
 
@@ -90,9 +91,10 @@ export class Registrations {
   /** The names of the logs in which the caller stores the decisions. */
   readonly callerLogs: readonly string[]
   readonly #storedKeys = new Set<string>()
+  /** The writes in flight to the caller's logs, by key. Such a log has no time limit of its own. */
+  readonly #writes = new Map<string, Promise<void>>()
   /** By the wall clock, which also advances while the machine is suspended. */
   #blockStartedAt = Date.now()
-  #registeringAhead: Promise<void> | null = null
 
   constructor(deployment: Deployment, gids: GidSource, closed: AbortSignal) {
     this.#deployment = deployment
@@ -112,23 +114,13 @@ export class Registrations {
   }
 
   /** Registers the current block in the caller's logs, and moves to the next block when that is due. Never rejects. */
-  registerAhead(): Promise<void> {
-    this.#registeringAhead ??= this.#registerAhead().finally(() => {
-      this.#registeringAhead = null
-    })
-    return this.#registeringAhead
-  }
-
-  async #registerAhead(): Promise<void> {
-    const registerAll = (blocksAhead: 0 | 1): Promise<unknown> =>
-      Promise.allSettled(
-        this.callerLogs.map(async (name) => this.register(name, this.#gids.peek(this.#tags.get(name) as string, blocksAhead))),
-      )
-    const startedAt = this.#blockStartedAt
-    await registerAll(0)
-    if (this.#blockAgeMs < blockMs - aheadMs || this.#closed.aborted) return
-    await registerAll(1)
-    if (this.#blockStartedAt === startedAt) this.#endBlock()
+  async registerAhead(): Promise<void> {
+    if (this.#blockAgeMs >= blockMs) this.#endBlock()
+    const gidsOf = (blocksAhead: 0 | 1) =>
+      this.callerLogs.map((name) => [name, this.#gids.peek(this.#tags.get(name) as string, blocksAhead)] as const)
+    const isDue = (): boolean => this.#blockAgeMs >= blockMs - aheadMs
+    await Promise.allSettled([...gidsOf(0), ...(isDue() ? gidsOf(1) : [])].map(async ([name, gid]) => this.register(name, gid)))
+    if (isDue() && gidsOf(1).every(([, gid]) => this.#storedKeys.has(registrationKeyOf(gid)))) this.#endBlock()
   }
 
   get #blockAgeMs(): number {
@@ -136,6 +128,8 @@ export class Registrations {
   }
 
   #endBlock(): void {
+    // The next block may have been registered ahead so long ago that an old backup has its registration, and the log no longer has.
+    if (this.#blockAgeMs >= 2 * blockMs) this.#gids.endBlock()
     this.#gids.endBlock()
     this.#blockStartedAt = Date.now()
   }
@@ -143,7 +137,13 @@ export class Registrations {
   /** Returns null if the registration is known to be stored. `waitMs` limits the wait for SQLite's write lock. */
   register(home: string, gid: string, waitMs?: number): Promise<void> | null {
     const key = registrationKeyOf(gid)
-    return this.#storedKeys.has(key) ? null : this.#store(this.#deployment.logs.get(home) as DecisionLog, key, waitMs)
+    if (this.#storedKeys.has(key)) return null
+    const store = (): Promise<void> => this.#store(this.#deployment.logs.get(home) as DecisionLog, key, waitMs)
+    if (!this.callerLogs.includes(home)) return store()
+    const write = this.#writes.get(key) ?? store().finally(() => this.#writes.delete(key))
+    this.#writes.set(key, write)
+    dropOldest(this.#writes, cachedPerLogMax)
+    return write
   }
 
   async #store(log: DecisionLog, key: string, waitMs: number | undefined): Promise<void> {
@@ -155,7 +155,7 @@ export class Registrations {
     })
     if (this.#storedKeys.has(key)) return
     this.#storedKeys.add(key)
-    dropOldest(this.#storedKeys, cachedMax)
+    dropOldest(this.#storedKeys, cachedPerLogMax * this.#tags.size)
     detach(this.#prune(log, decidedAt).catch(() => undefined))
   }
 
