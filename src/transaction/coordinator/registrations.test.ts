@@ -267,6 +267,11 @@ describe('a coordinator', () => {
     await vi.advanceTimersByTimeAsync(5_000)
     await using tx = await coordinator.begin()
     expect([registrationsIn(world.home), calls.mock.calls.length]).toEqual([[registrationKeyOf(tx.gid)], 2])
+    for (let minutes = 0; minutes < 300; minutes++) {
+      world.pass(minute)
+      await vi.advanceTimersByTimeAsync(1_000)
+    }
+    expect(calls.mock.calls.length).toBeLessThanOrEqual(101)
   })
 
   it("prepares nothing without a registration in the caller's log, and stores it itself if the timer has failed", async () => {

@@ -30,6 +30,8 @@ const retentionMs = 25 * 3_600_000
 const foreignRetentionMs = 30 * 24 * 3_600_000
 /** The next block is registered this long before the current block would end. */
 const aheadMs = 10_000
+/** The timer pauses while a log that hangs has left this many writes in flight. */
+const timerWritesMax = 100
 const traceRowsMax = 1_000
 const prunePageRows = 100
 /** More than the blocks of the retention time, so that no key is stored twice. A second write could vouch for a restored log. */
@@ -119,7 +121,9 @@ export class Registrations {
     const gidsOf = (blocksAhead: 0 | 1) =>
       this.callerLogs.map((name) => [name, this.#gids.peek(this.#tags.get(name) as string, blocksAhead)] as const)
     const isDue = (): boolean => this.#blockAgeMs >= blockMs - aheadMs
-    await Promise.allSettled([...gidsOf(0), ...(isDue() ? gidsOf(1) : [])].map(async ([name, gid]) => this.register(name, gid)))
+    if (this.#writes.size >= timerWritesMax) return
+    const unsent = [...gidsOf(0), ...(isDue() ? gidsOf(1) : [])].filter(([, gid]) => !this.#writes.has(registrationKeyOf(gid)))
+    await Promise.allSettled(unsent.map(async ([name, gid]) => this.register(name, gid)))
     if (isDue() && gidsOf(1).every(([, gid]) => this.#storedKeys.has(registrationKeyOf(gid)))) this.#endBlock()
   }
 
