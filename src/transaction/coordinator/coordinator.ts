@@ -82,7 +82,7 @@ export interface AppCoordinator extends Coordinator {
   recoverDatabase(name: string): Promise<Pick<RecoveryReport, 'away'>>
 }
 
-/** Like `createCoordinator`. `isOfApp` is true for the coordinator of an app's home (see `InspectedCoordinator`). */
+/** Like `createCoordinator`. `isOfApp` is true for the coordinator of an app's home. */
 export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: { readonly isOfApp: boolean }): Promise<AppCoordinator> {
   checkNames('createCoordinator', options, coordinatorOptionNames)
   const limits = checkLimits(options)
@@ -184,7 +184,6 @@ class OpenCoordinator implements AppCoordinator {
     if (options.recovery ?? true) this.#recovery.start()
     const source = doubtSource({
       deployment,
-      isOfApp: deployment.isOfApp === true,
       findDoubts: (search) => this.#lifetime.call(() => findDoubts(deployment, search)),
       isRunning: (gid) => this.#dependencies.live.has(gid),
       resolveDoubt: (gid, verdict) => this.resolveDoubt(gid, verdict),

@@ -91,14 +91,13 @@ export interface InspectedCoordinator extends Pick<Coordinator, 'deployment' | '
   isRunning(gid: string): boolean
   /** Returns the gids of the transactions that recovery last found to have been ended by hand. */
   heuristicGids(): readonly string[]
-  /**
-   * True for the coordinator of an app's home. Home lists its own unfinished batches, so only transactions that were
-   * ended by hand are listed here. They allow no action, because a running node is the only writer of its home.
-   */
-  readonly isOfApp: boolean
 }
 
-/** Returns the source of a coordinator's transactions in doubt for the admin routes. */
+/**
+ * Returns the source of a coordinator's transactions in doubt for the admin routes. An app's home lists its own unfinished
+ * batches, so for an app only transactions that were ended by hand are listed here. They allow no action, because a running
+ * node is the only writer of its home.
+ */
 export function doubtSource(coordinator: InspectedCoordinator): AttentionSource {
   const { name, participants, logs } = coordinator.deployment
   const places = [...participants.values()].map((participant) => `${participant.name} ${locationOf(participant)}`)
@@ -112,7 +111,7 @@ export function doubtSource(coordinator: InspectedCoordinator): AttentionSource 
     async act(action, refs) {
       const own = refs.filter((ref) => fieldsOfRef(scope, ref) !== null)
       const verdict = doubtVerdicts.find((each) => each === action)
-      if (own.length === 0 || verdict === undefined || coordinator.isOfApp) return []
+      if (own.length === 0 || verdict === undefined || coordinator.deployment.isOfApp === true) return []
       const until = performance.now() + busyRetryMsMax
       const results: AttentionResult[] = []
       for (const ref of own) {
@@ -130,7 +129,8 @@ export function doubtSource(coordinator: InspectedCoordinator): AttentionSource 
  * databases may see the same transaction.
  */
 async function readDoubts(coordinator: InspectedCoordinator, scope: string, limit: number): Promise<ComponentGroup[]> {
-  const { deployment, isOfApp } = coordinator
+  const { deployment } = coordinator
+  const { isOfApp = false } = deployment
   const search = { gids: coordinator.heuristicGids(), includesPrepared: (gid: string) => !isOfApp && !coordinator.isRunning(gid) }
   if (isOfApp && search.gids.length === 0) return []
   const unavailable = new Set<string>()

@@ -360,15 +360,12 @@ export class Recovery {
       observation.confirmedAt = clock.now()
     }
     if (mustRetain) return 'stays'
-    if (!gids.isOwn(parts) && !isRetired) {
-      // Wait for the grace period first. The coordinator that made the decision may still be running, and may be about to delete
-      // the decision itself.
-      if (clock.now() - observation.confirmedAt < limits.graceMs) return 'goes'
-      if ((await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
-    } else if (verdict === 'commit' && isOfOldRelease(deployment, log, gid)) {
-      // This decision may be the last trace of its coordinator.
-      if ((await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined) return 'goes'
-    }
+    const mayBeRunning = !gids.isOwn(parts) && !isRetired
+    // Wait for the grace period first. The coordinator that made the decision may be about to delete the decision itself.
+    if (mayBeRunning && clock.now() - observation.confirmedAt < limits.graceMs) return 'goes'
+    const mayBeLastTrace = verdict === 'commit' && isOfOldRelease(deployment, log, gid)
+    if ((mayBeRunning || mayBeLastTrace) && (await this.#tryCall(log.name, pass, () => this.#retire(log, parts))) === undefined)
+      return 'goes'
     decisionCleaner.add({ gid, home: log.name, participants })
     pass.forgotten += 1
     return 'goes'

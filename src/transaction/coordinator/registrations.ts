@@ -59,7 +59,7 @@ export async function readDecision(log: DecisionLog, gid: string): Promise<Decis
   )
 }
 
-/** Every other gid that a standalone coordinator prepares has `registeredHomeTag`. */
+/** A standalone coordinator of this version prepares only gids with `registeredHomeTag`, so the plain tag shows an old release. */
 export const isOfOldRelease = ({ isOfApp }: Deployment, log: DecisionLog, gid: string): boolean =>
   isOfApp !== true && parseGid(gid)?.home === homeTag(log.name)
 
