@@ -11,6 +11,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
 import { inheritPermissions } from '../../std/os/private-files.ts'
 import { openImmutable } from './last-batch-marker.ts'
+import { stampOldHome } from './vanished-tables.ts'
 
 /** The maximum wait for programs that hold home's lock in shared mode, in milliseconds. These programs read all WAL files of the app. */
 const readerWaitMsMax = 30_000
@@ -21,7 +22,7 @@ const retryMaxMs = 50
 /** Acquires the exclusive lock on home, and returns a function that releases it. Throws 'data-in-use'. */
 export function lockHome(path: string): () => void {
   try {
-    return lockFile(`${path}.lock`, path)
+    return lockFile(`${path}.lock`, path, () => stampOldHome(path))
   } catch (error) {
     if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
     const release = acquireSharedLock(path)

@@ -7,6 +7,7 @@ import { collectEvents, createNotesApp, errorOf, rowsOf, temporaryFolder } from 
 import type { App } from '../../app/contract.ts'
 import { startOverInFiles } from '../../cli/migrate/start-over.ts'
 import { homeOptionsOf } from '../../cli/shell/app-home.ts'
+import { openToWrite } from '../../connections/sqlite/file.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import { accountIn, bank, start } from '../../partitions/test-support/bank.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
@@ -91,6 +92,33 @@ describe('a home in a file', () => {
     expect(await pay(dataDir)).toBe(100)
     dropTables(dataDir)
     await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
+  })
+
+  /** Leaves a folder as version 0.4.0 did: without stamps, and with only a process id in its lock file. */
+  async function oldFolder(): Promise<string> {
+    const dataDir = await usedFolder()
+    tamper(dataDir, 'bank', 'pragma application_id = 0')
+    rmSync(join(dataDir, 'bank.sqlite.stamp'))
+    const lock = openToWrite(join(dataDir, 'bank.sqlite.lock'))
+    lock.exec('pragma application_id = 0')
+    lock.close()
+    return dataDir
+  }
+
+  it('is refused if its tables were dropped before the first start after an upgrade, until the user starts over', async () => {
+    const dataDir = await oldFolder()
+    dropTables(dataDir)
+    for (let run = 0; run < 2; run++) await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
+    await startOver(bankIn(dataDir).app)
+    expect(await pay(dataDir)).toBe(200)
+  })
+
+  it('can be replaced by a new database with rows, once an upgraded home has started', async () => {
+    const dataDir = await oldFolder()
+    expect(await pay(dataDir)).toBe(100)
+    dropTables(dataDir)
+    tamper(dataDir, 'bank', 'pragma application_id = 0')
+    expect(await pay(dataDir)).toBe(200)
   })
 
   it('is accepted again as a restored copy, and starting over leaves it alone', async () => {

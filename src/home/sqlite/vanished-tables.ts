@@ -4,8 +4,11 @@
  * The evidence is the *stamp*, a value of `application_id` in the file's header. The stamp commits together with home's
  * tables, is part of every copy, and ends with the file. A file that has an `application_id` of its own keeps that value.
  * For such a file, the *stamp file* next to it counts instead. That file is written after home's tables have committed.
+ *
+ * Version 0.4.0 and older wrote no stamp, but left a lock file. Such a home gets a stamp file that counts for any
+ * `application_id`, until its first start.
  */
-import { existsSync, rmSync } from 'node:fs'
+import { existsSync, realpathSync, rmSync, statSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
 import { inheritPermissions, writeFile } from '../../std/os/private-files.ts'
@@ -23,9 +26,16 @@ const stampFileOf = (database: DatabaseSyncInstance): string => `${database.loca
 
 const hasStampFile = (database: DatabaseSyncInstance): boolean => existsSync(stampFileOf(database))
 
+/** Only the stamp file of an old home has content. */
+const isOldHome = (database: DatabaseSyncInstance): boolean => Boolean(statSync(stampFileOf(database), { throwIfNoEntry: false })?.size)
+
+export function stampOldHome(path: string): void {
+  if (existsSync(path)) writeFile(`${realpathSync(path)}.stamp`, 'This database was a home of Headrace 0.4.0 or older.\n', path)
+}
+
 export function hasStamp(database: DatabaseSyncInstance): boolean {
   const id = applicationIdOf(database)
-  return id === stamp || (id !== 0 && hasStampFile(database))
+  return id === stamp || (id === 0 ? isOldHome(database) : hasStampFile(database))
 }
 
 export function writeStamp(database: DatabaseSyncInstance): void {
@@ -34,7 +44,7 @@ export function writeStamp(database: DatabaseSyncInstance): void {
 
 /** Every home gets a stamp file, because the user may set an `application_id` at any time. */
 export function writeStampFile(database: DatabaseSyncInstance): void {
-  if (!hasStampFile(database)) writeFile(stampFileOf(database), '')
+  if (!hasStampFile(database) || isOldHome(database)) writeFile(stampFileOf(database), '')
   inheritPermissions(stampFileOf(database), String(database.location()))
 }
 
