@@ -12,7 +12,7 @@ import { appFilesOf, filesOf, homeFileOf, homeServerOf } from '../../home/file-l
 import { type FileMarker, readMarker } from '../../home/sqlite/last-batch-marker.ts'
 import { lockHome } from '../../home/sqlite/lock.ts'
 import { readHomeSummary } from '../../home/sqlite/read-only-home.ts'
-import { eraseHome, hasStamp, lossIn } from '../../home/sqlite/vanished-tables.ts'
+import { emptyStampFile, eraseHome, hasStamp, lossIn } from '../../home/sqlite/vanished-tables.ts'
 import { locationOf } from '../../partitions/partition-definition.ts'
 import { makeDatabaseFile, makeFolder } from '../../std/os/private-files.ts'
 import { withChosenHome } from '../shell/app-home.ts'
@@ -49,7 +49,12 @@ function eraseDamagedHomes(paths: readonly string[]): void {
   const states = paths.map(stateOf)
   // The other files name the lost home as their own. They come first, so that an interrupted run can be repeated.
   if (states.includes('damaged') && !states.includes('home'))
-    for (const path of paths) inFile(path, (database, marker) => marker?.position === null && database.exec('drop table headrace_home'))
+    for (const path of paths)
+      inFile(path, (database, marker) => {
+        if (marker?.position !== null) return
+        database.exec('drop table headrace_home')
+        emptyStampFile(database)
+      })
   for (const path of paths.filter((_, index) => states[index] === 'damaged')) inFile(path, eraseHome)
 }
 

@@ -11,7 +11,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
 import { inheritPermissions } from '../../std/os/private-files.ts'
 import { openImmutable } from './last-batch-marker.ts'
-import { stampOldHome } from './vanished-tables.ts'
+import { precedeLockFile } from './vanished-tables.ts'
 
 /** The maximum wait for programs that hold home's lock in shared mode, in milliseconds. These programs read all WAL files of the app. */
 const readerWaitMsMax = 30_000
@@ -21,8 +21,9 @@ const retryMaxMs = 50
 
 /** Acquires the exclusive lock on home, and returns a function that releases it. Throws 'data-in-use'. */
 export function lockHome(path: string): () => void {
+  precedeLockFile(path)
   try {
-    return lockFile(`${path}.lock`, path, () => stampOldHome(path))
+    return lockFile(`${path}.lock`, path)
   } catch (error) {
     if (!HeadraceError.is(error) || error.code !== 'sql-busy') throw error
     const release = acquireSharedLock(path)
@@ -50,6 +51,7 @@ export function lockHomeAfterReaders(path: string, signal?: AbortSignal): Promis
  * the lock, or null if a node holds the lock.
  */
 export function acquireSharedLock(path: string): (() => void) | null {
+  precedeLockFile(path)
   const lock = `${path}.lock`
   let database: DatabaseSyncInstance | null = null
   try {

@@ -7,7 +7,6 @@ import { collectEvents, createNotesApp, errorOf, rowsOf, temporaryFolder } from 
 import type { App } from '../../app/contract.ts'
 import { startOverInFiles } from '../../cli/migrate/start-over.ts'
 import { homeOptionsOf } from '../../cli/shell/app-home.ts'
-import { openToWrite } from '../../connections/sqlite/file.ts'
 import { accept, command, defineApp } from '../../index.ts'
 import { accountIn, bank, start } from '../../partitions/test-support/bank.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
@@ -94,14 +93,11 @@ describe('a home in a file', () => {
     await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
   })
 
-  /** Leaves a folder as version 0.4.0 did: without stamps, and with only a process id in its lock file. */
+  /** Leaves a folder as version 0.4.0 did: with a lock file, and without stamps. */
   async function oldFolder(): Promise<string> {
     const dataDir = await usedFolder()
     tamper(dataDir, 'bank', 'pragma application_id = 0')
     rmSync(join(dataDir, 'bank.sqlite.stamp'))
-    const lock = openToWrite(join(dataDir, 'bank.sqlite.lock'))
-    lock.exec('pragma application_id = 0')
-    lock.close()
     return dataDir
   }
 
@@ -110,6 +106,17 @@ describe('a home in a file', () => {
     dropTables(dataDir)
     for (let run = 0; run < 2; run++) await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
     await startOver(bankIn(dataDir).app)
+    expect(await pay(dataDir)).toBe(200)
+  })
+
+  it('is refused if the app used a separate home, and both files have lost their tables', async () => {
+    const dataDir = temporaryFolder()
+    const ping = command('ping', { input: z.object({}), key: () => 'a', run: () => accept() })
+    await (await start({ app: defineApp({ name: 'bank', commands: [ping], dataDir }) })).app.stop()
+    await pay(dataDir)
+    for (const name of ['bank', 'home']) dropTables(dataDir, name)
+    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished', message: expect.stringContaining('home.sqlite') })
+    rmSync(join(dataDir, 'home.sqlite'))
     expect(await pay(dataDir)).toBe(200)
   })
 
@@ -172,8 +179,11 @@ describe('a home in a file', () => {
     tamper(original, 'bank', 'pragma application_id = 7')
     cpSync(original, dataDir, { recursive: true })
     dropTables(dataDir)
-    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished', message: expect.stringContaining('bank.sqlite.stamp') })
-    rmSync(join(dataDir, 'bank.sqlite.stamp'))
+    await expect(pay(dataDir)).rejects.toMatchObject({
+      code: 'tables-vanished',
+      message: expect.stringMatching(/bank\.sqlite\.stamp and .*bank\.sqlite\.lock/),
+    })
+    for (const name of ['bank.sqlite.stamp', 'bank.sqlite.lock']) rmSync(join(dataDir, name))
     expect(await pay(dataDir)).toBe(200)
   })
 })

@@ -3,15 +3,15 @@
  *
  * The evidence is the *stamp*, a value of `application_id` in the file's header. The stamp commits together with home's
  * tables, is part of every copy, and ends with the file. A file that has an `application_id` of its own keeps that value.
- * For such a file, the *stamp file* next to it counts instead. That file is written after home's tables have committed.
+ * For such a file, the *stamp file* next to it counts instead. That file is empty until home's tables have committed.
  *
- * Version 0.4.0 and older wrote no stamp, but left a lock file. Such a home gets a stamp file that counts for any
- * `application_id`, until its first start.
+ * Version 0.4.0 and older wrote no stamp, but left a lock file. Later versions create the stamp file before the lock file, so
+ * a lock file without a stamp file counts as a stamp too.
  */
-import { existsSync, realpathSync, rmSync, statSync } from 'node:fs'
+import { closeSync, existsSync, statSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
-import { inheritPermissions, writeFile } from '../../std/os/private-files.ts'
+import { createFile, inheritPermissions, writeFile } from '../../std/os/private-files.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
 import { bookkeepingTables } from '../vanished-tables.ts'
 import { type FileMarker, moveStateOf } from './last-batch-marker.ts'
@@ -24,18 +24,25 @@ const applicationIdOf = (database: DatabaseSyncInstance): unknown => database.pr
 
 const stampFileOf = (database: DatabaseSyncInstance): string => `${database.location()}.stamp`
 
-const hasStampFile = (database: DatabaseSyncInstance): boolean => existsSync(stampFileOf(database))
-
-/** Only the stamp file of an old home has content. */
-const isOldHome = (database: DatabaseSyncInstance): boolean => Boolean(statSync(stampFileOf(database), { throwIfNoEntry: false })?.size)
-
-export function stampOldHome(path: string): void {
-  if (existsSync(path)) writeFile(`${realpathSync(path)}.stamp`, 'This database was a home of Headrace 0.4.0 or older.\n', path)
-}
+const sizeOfStampFile = (database: DatabaseSyncInstance): number | undefined =>
+  statSync(stampFileOf(database), { throwIfNoEntry: false })?.size
 
 export function hasStamp(database: DatabaseSyncInstance): boolean {
   const id = applicationIdOf(database)
-  return id === stamp || (id === 0 ? isOldHome(database) : hasStampFile(database))
+  if (id === stamp) return true
+  // The lock file is looked for first, because a concurrent first start creates it last.
+  const hasLockFile = existsSync(`${database.location()}.lock`)
+  const size = sizeOfStampFile(database)
+  return size === undefined ? hasLockFile : id !== 0 && size > 0
+}
+
+/** Call this before the lock file of the home at `path` may be created. Never throws, because the lock then fails for the same cause. */
+export function precedeLockFile(path: string): void {
+  try {
+    if (!existsSync(`${path}.lock`)) closeSync(createFile(`${path}.stamp`, path))
+  } catch {
+    // Usually the stamp file exists already.
+  }
 }
 
 export function writeStamp(database: DatabaseSyncInstance): void {
@@ -44,7 +51,7 @@ export function writeStamp(database: DatabaseSyncInstance): void {
 
 /** Every home gets a stamp file, because the user may set an `application_id` at any time. */
 export function writeStampFile(database: DatabaseSyncInstance): void {
-  if (!hasStampFile(database) || isOldHome(database)) writeFile(stampFileOf(database), '')
+  if (!sizeOfStampFile(database)) writeFile(stampFileOf(database), 'This database is a home of Headrace.\n')
   inheritPermissions(stampFileOf(database), String(database.location()))
 }
 
@@ -65,7 +72,7 @@ export function lossIn(database: DatabaseSyncInstance, marker: FileMarker | null
     const hasRemains = homeTableNames().some((name) => !['headrace_home', 'headrace_decision'].includes(name) && tables.includes(name))
     if (!hasRemains && !(hasStamp(database) && hasAppRows(database))) return null
     if (hasRemains || applicationIdOf(database) === stamp) return "Headrace's tables"
-    return `Headrace's tables (if the database is new, delete ${stampFileOf(database)})`
+    return `Headrace's tables (if the database is new, delete ${stampFileOf(database)} and ${database.location()}.lock)`
   }
   if (marker.position === null || moveStateOf(database) !== null) return null
   const missing = homeTableNames(sqliteVersion(database, homeTables)).filter((name) => !tables.includes(name))
@@ -75,6 +82,10 @@ export function lossIn(database: DatabaseSyncInstance, marker: FileMarker | null
 /** Removes the remains of a home, so that the next start creates a new home. Must run in a transaction. */
 export function eraseHome(database: DatabaseSyncInstance): void {
   for (const name of homeTableNames()) database.exec(`drop table if exists ${name}`)
+  emptyStampFile(database)
   if (applicationIdOf(database) === stamp) database.exec('pragma application_id = 0')
-  rmSync(stampFileOf(database), { force: true })
+}
+
+export function emptyStampFile(database: DatabaseSyncInstance): void {
+  if (hasStamp(database)) writeFile(stampFileOf(database), '', String(database.location()))
 }

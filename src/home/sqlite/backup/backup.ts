@@ -160,7 +160,7 @@ export async function finalizeCopies(copies: readonly FileOptions[], onProgress:
   } finally {
     await opened.close()
     for (const { path } of copies) removeWal(path)
-    rmSync(`${home.path}.lock`, { force: true })
+    for (const suffix of ['.lock', '.stamp']) rmSync(home.path + suffix, { force: true })
   }
 }
 

@@ -111,7 +111,7 @@ export async function restoreApp(
   try {
     finishReplacement(home.path)
     const counts = await copyFiles()
-    inheritPermissions(`${home.path}.lock`, `${home.path}.restored`)
+    for (const suffix of ['.lock', '.stamp']) inheritPermissions(home.path + suffix, `${home.path}.restored`)
     replaceFiles(
       home.path,
       files.map(({ path }) => ({ fresh: `${path}.restored`, path })),

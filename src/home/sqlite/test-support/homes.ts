@@ -56,9 +56,13 @@ export function copyAsIfKilled(dataDir: string): string {
   return copy
 }
 
-/** Returns the contents of every file in the data directory, except the `-shm` and `.lock` files, which each start recreates. */
+/**
+ * Returns the contents of every file in the data directory, except the `-shm` and `.lock` files, which each start recreates,
+ * and the empty stamp file that comes with a lock file.
+ */
 export function bytesIn(dataDir: string): Map<string, string> {
-  const names = readdirSync(dataDir).filter((name) => !name.endsWith('-shm') && !name.endsWith('.lock'))
+  const isEmptyStamp = (name: string): boolean => name.endsWith('.stamp') && readFileSync(join(dataDir, name)).length === 0
+  const names = readdirSync(dataDir).filter((name) => !name.endsWith('-shm') && !name.endsWith('.lock') && !isEmptyStamp(name))
   const files = names.sort().map((name) => [name, readFileSync(join(dataDir, name), 'latin1')] as const)
   // Even a read-only connection leaves an empty WAL behind.
   return new Map(files.filter(([name, bytes]) => bytes !== '' || !name.endsWith('-wal')))
