@@ -14,13 +14,13 @@ import { serversBelongTo } from './servers/database-ownership.ts'
 import type { HomeOptions } from './contract.ts'
 import { filesOf, homeFileOf, homeServerOf, isOnServer } from './file-locations.ts'
 import { checkIntegrity } from './sqlite/integrity-check.ts'
-import { type HomeSummary, readHomeSummary } from './sqlite/read-only-home.ts'
+import { fileHasAppRows, type HomeSummary, isLostSeparateHome, readHomeSummary } from './sqlite/read-only-home.ts'
 import { isBeingReplaced } from './sqlite/backup/atomic-replace.ts'
 import { claimGidOf } from '../databases/sql/ownership-claim-key.ts'
 
 /**
  * Returns the name of the home database, or null if home is a separate file (see `HomeOptions.home`). Changes no data.
- * Throws 'data-diverged', or 'engine-unavailable' after `databaseWaitMs`.
+ * Throws 'data-diverged', 'tables-vanished', or 'engine-unavailable' after `databaseWaitMs`.
  */
 export async function chooseHome(options: HomeOptions): Promise<string | null> {
   const files = filesOf(options).map((file) => ({ ...file, summary: readHomeSummary(file.path) }))
@@ -38,6 +38,12 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
   if (own === null && existsSync(path)) checkIntegrity(file, true).reader?.close()
   if (own?.isHome === true && (await isOurs(own, options))) return null
   const chosen = options.home ?? (await existingServerHome(options))
+  if (chosen !== null && own?.isHome !== true && isLostSeparateHome(path) && files.some((each) => fileHasAppRows(each.path)))
+    throw new HeadraceError(
+      'tables-vanished',
+      `${path} has lost Headrace's tables. If it was this app's home, a resent command would be applied twice, so restore a backup. If it belongs to another app, or to accept the loss, specify '${chosen}' as home.`,
+      { details: { path } },
+    )
   if (own?.isHome !== true) return chosen
   // The home file in the data directory could not be proven to belong to this app. Use it anyway if the app has no other default
   // home and the file lists one of the app's database names. This covers an app that was renamed or moved to new servers.

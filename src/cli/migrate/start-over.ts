@@ -31,7 +31,7 @@ export async function startOverInFiles(app: App, options: HomeOptions): Promise<
 
 const stateOf = (path: string): 'home' | 'damaged' | 'other' =>
   inFile(path, (database, marker) => {
-    if (lossIn(database, marker) !== null || (marker === null && hasStamp(database))) return 'damaged'
+    if (lossIn(database, path, marker) !== null || (marker === null && hasStamp(database, path))) return 'damaged'
     return marker === null || marker.position === null ? 'other' : 'home'
   }) ?? 'other'
 
@@ -53,9 +53,9 @@ function eraseDamagedHomes(paths: readonly string[]): void {
       inFile(path, (database, marker) => {
         if (marker?.position !== null) return
         database.exec('drop table headrace_home')
-        emptyStampFile(database)
+        emptyStampFile(database, path)
       })
-  for (const path of paths.filter((_, index) => states[index] === 'damaged')) inFile(path, eraseHome)
+  for (const path of paths.filter((_, index) => states[index] === 'damaged')) inFile(path, (database) => eraseHome(database, path))
 }
 
 /** Lets an intact home take each other file that has lost its marker as a new file. Home keeps its ids. */

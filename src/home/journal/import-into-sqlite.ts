@@ -62,7 +62,7 @@ async function importIntoNewHome(journalImport: JournalImport, home: AppFile, ot
   // Replace any existing home. It has never accepted a command, so it is only a leftover from an earlier start attempt.
   for (const { database } of others) database.exec('drop table if exists headrace_home')
   await inTransaction(journalImport, home, async () => {
-    if (home.marker !== null) eraseHome(home.database)
+    if (home.marker !== null) eraseHome(home.database, home.path)
     runSqliteSteps(home.database, homeTables, home.path)
     const mark = { home: identity, name: home.name, epoch: epoch + 1, batch: 1, moved: 0, position, openMs: 0, open: 0, tried: null, queue }
     insertMarker(home, mark)

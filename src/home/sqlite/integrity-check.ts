@@ -70,7 +70,7 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
         'data-diverged',
         `is an old copy with a newer WAL: the file itself has batch ${fileBatch}, and its WAL begins after batch ${marker.moved}. Restore both files from the same backup.`,
       )
-    const loss = lossIn(reader, marker)
+    const loss = lossIn(reader, path, marker)
     if (loss !== null) throw vanishedError(`SQLite '${name}' (${path}) has lost ${loss}`, { database: name, path })
     if (marker !== null && isHome !== (marker.position !== null))
       refuse(

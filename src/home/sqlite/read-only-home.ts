@@ -13,6 +13,7 @@ import { journalMarkers, type MoveState, moveStateOf, readMarker } from './last-
 import { readLocations } from './database-locations.ts'
 import { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
+import { hasAppRows, hasStamp } from './vanished-tables.ts'
 
 /** How long to wait for a program that holds an exclusive lock on the file, in milliseconds. */
 const busyMs = 250
@@ -127,6 +128,12 @@ export function partitionCountIn(home: DatabaseSyncInstance): number | undefined
 export function journalsOf(path: string): string[] {
   return tryRead(path, (database) => [...journalMarkers(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
 }
+
+/** Returns true for a separate home, which has no rows of an app, whose tables have vanished. */
+export const isLostSeparateHome = (path: string): boolean =>
+  tryRead(path, (database) => hasStamp(database, path) && readMarker(database, path, true) === null && !hasAppRows(database)) === true
+
+export const fileHasAppRows = (path: string): boolean => tryRead(path, hasAppRows) === true
 
 function tryRead<T>(path: string, read: (database: DatabaseSyncInstance) => T): T | null {
   let database: DatabaseSyncInstance | null = null

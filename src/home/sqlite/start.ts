@@ -11,7 +11,7 @@
  * - If the file is ahead of home, the start is refused, because home has lost commits.
  */
 import { randomInt, randomUUID } from 'node:crypto'
-import { statfsSync, statSync } from 'node:fs'
+import { statfsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { defaultHomeName, type HomeOptions } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -19,15 +19,13 @@ import { publish } from '../../std/diagnostics.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { makeFolder } from '../../std/os/private-files.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
-import { openToRead } from '../../connections/sqlite/file.ts'
-import { defaultHomeFile } from '../file-locations.ts'
 import { refuseOtherQueue } from '../command-queue-check.ts'
 import { createIdMarksSql } from './id-marks.ts'
 import { checkIntegrity, type FileOptions } from './integrity-check.ts'
 import { AppFile, internalSqlError } from './file.ts'
 import { type StartState, SqliteHome } from './home.ts'
 import { lockHomeAfterReaders } from './lock.ts'
-import { insertMarker, journalMarkers, journalTable, type FileMarker, readMarker, updateMarker } from './last-batch-marker.ts'
+import { insertMarker, journalMarkers, journalTable, type FileMarker, updateMarker } from './last-batch-marker.ts'
 import { SecondaryFile } from './redo/secondary-file.ts'
 import { writeClaim, writeLocations } from './database-locations.ts'
 import { Records } from './records/records.ts'
@@ -121,8 +119,7 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
   const before = home.marker
   refuseOtherQueue(options.home.path, before?.queue ?? null, options.queue)
   const { loaded, redo } = before === null ? { loaded: null, redo: null } : loadRecords(home, before, options)
-  if (before === null && home.exists && hasStamp(home.database)) acceptReset(home, others, options.app)
-  if (before === null) refuseLostSeparateHome([home, ...others.map(({ file }) => file)], options.dataDir)
+  if (before === null && home.exists && hasStamp(home.database, home.path)) acceptReset(home, others, options.app)
   for (const { file } of others) refuseMismatchedFile(file, before, redo)
   if (before === null) for (const file of [home, ...others.map((other) => other.file)]) refuseWithoutJournal(file, options.dataDir)
 
@@ -157,17 +154,6 @@ function acceptReset({ name, path }: AppFile, others: readonly OtherFile[], app 
     throw vanishedError(`SQLite '${name}' (${path}) has lost Headrace's tables`, { database: name, path })
   const message = `${path} has neither Headrace's tables nor any rows, so it counts as reset. Earlier ids and timers are gone.`
   publish('headrace:notice', () => ({ app, level: 'warn', message }))
-}
-
-/** Throws 'tables-vanished' if a new home would replace the separate home of the data directory, which has lost its tables. */
-function refuseLostSeparateHome(files: readonly AppFile[], dataDir: string | undefined): void {
-  if (dataDir === undefined) return
-  const path = resolve(dataDir, defaultHomeFile)
-  if (files.some((file) => file.path === path) || !statSync(path, { throwIfNoEntry: false })?.size) return
-  using separate = openToRead(path)
-  const isLost = hasStamp(separate) && readMarker(separate, path, true) === null
-  if (isLost && files.some((file) => file.exists && hasAppRows(file.database)))
-    throw vanishedError(`${path} has lost Headrace's tables (delete that file to go on without them)`, { path })
 }
 
 /** Loads home's records. If the tables still need migration steps, `loaded` is null, and the records are loaded after the migration. */
@@ -205,7 +191,7 @@ async function takeOver(home: AppFile, options: SqliteHomeOptions, loaded: Recor
     if (app !== undefined) writeClaim(home, app)
     if (isCopy(options)) loaded?.followUps.markAsBackup()
   })
-  if (!isCopy(options)) writeStampFile(home.database)
+  if (!isCopy(options)) writeStampFile(home.path)
   return loaded ?? new Records(home, home.marker as FileMarker, !isCopy(options))
 }
 

@@ -1,5 +1,5 @@
 /** Drops Headrace's tables from SQLite files, as `drizzle-kit push` does. */
-import { copyFileSync, cpSync, rmSync } from 'node:fs'
+import { copyFileSync, cpSync, renameSync, rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
@@ -115,9 +115,19 @@ describe('a home in a file', () => {
     await (await start({ app: defineApp({ name: 'bank', commands: [ping], dataDir }) })).app.stop()
     await pay(dataDir)
     for (const name of ['bank', 'home']) dropTables(dataDir, name)
-    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished', message: expect.stringContaining('home.sqlite') })
-    rmSync(join(dataDir, 'home.sqlite'))
-    expect(await pay(dataDir)).toBe(200)
+    await expect(pay(dataDir)).rejects.toMatchObject({
+      code: 'tables-vanished',
+      message: expect.stringMatching(/home\.sqlite.*specify 'bank' as home/),
+    })
+  })
+
+  it('is refused after an upgrade if its file is a symbolic link', async () => {
+    const dataDir = await oldFolder()
+    dropTables(dataDir)
+    const [file, target] = [join(dataDir, 'bank.sqlite'), join(dataDir, 'elsewhere.sqlite')]
+    renameSync(file, target)
+    symlinkSync(target, file)
+    await expect(pay(dataDir)).rejects.toMatchObject({ code: 'tables-vanished' })
   })
 
   it('can be replaced by a new database with rows, once an upgraded home has started', async () => {

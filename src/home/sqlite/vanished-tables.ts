@@ -11,6 +11,8 @@
 import { closeSync, existsSync, statSync } from 'node:fs'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { createFile, inheritPermissions, writeFile } from '../../std/os/private-files.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
 import { bookkeepingTables } from '../vanished-tables.ts'
@@ -22,24 +24,24 @@ const stamp = 0x48647263
 
 const applicationIdOf = (database: DatabaseSyncInstance): unknown => database.prepare('pragma application_id').get()?.['application_id']
 
-const stampFileOf = (database: DatabaseSyncInstance): string => `${database.location()}.stamp`
+/** Like the lock file, it lies beside the configured path, which may be a symbolic link. */
+const stampFileOf = (path: string): string => `${path}.stamp`
 
-const sizeOfStampFile = (database: DatabaseSyncInstance): number | undefined =>
-  statSync(stampFileOf(database), { throwIfNoEntry: false })?.size
+const sizeOfStampFile = (path: string): number | undefined => statSync(stampFileOf(path), { throwIfNoEntry: false })?.size
 
-export function hasStamp(database: DatabaseSyncInstance): boolean {
+export function hasStamp(database: DatabaseSyncInstance, path: string): boolean {
   const id = applicationIdOf(database)
   if (id === stamp) return true
   // The lock file is looked for first, because a concurrent first start creates it last.
-  const hasLockFile = existsSync(`${database.location()}.lock`)
-  const size = sizeOfStampFile(database)
+  const hasLockFile = existsSync(`${path}.lock`)
+  const size = sizeOfStampFile(path)
   return size === undefined ? hasLockFile : id !== 0 && size > 0
 }
 
 /** Call this before the lock file of the home at `path` may be created. Never throws, because the lock then fails for the same cause. */
 export function precedeLockFile(path: string): void {
   try {
-    if (!existsSync(`${path}.lock`)) closeSync(createFile(`${path}.stamp`, path))
+    if (!existsSync(`${path}.lock`)) closeSync(createFile(stampFileOf(path), path))
   } catch {
     // Usually the stamp file exists already.
   }
@@ -50,9 +52,13 @@ export function writeStamp(database: DatabaseSyncInstance): void {
 }
 
 /** Every home gets a stamp file, because the user may set an `application_id` at any time. */
-export function writeStampFile(database: DatabaseSyncInstance): void {
-  if (!sizeOfStampFile(database)) writeFile(stampFileOf(database), 'This database is a home of Headrace.\n')
-  inheritPermissions(stampFileOf(database), String(database.location()))
+export function writeStampFile(path: string): void {
+  try {
+    if (!sizeOfStampFile(path)) writeFile(stampFileOf(path), 'This database is a home of Headrace.\n')
+  } catch (error) {
+    throw new HeadraceError('storage-failed', `${stampFileOf(path)} cannot be written: ${errorMessage(error)}.`, { cause: error })
+  }
+  inheritPermissions(stampFileOf(path), path)
 }
 
 const tablesIn = (database: DatabaseSyncInstance): string[] =>
@@ -65,14 +71,14 @@ export const hasAppRows = (database: DatabaseSyncInstance): boolean =>
   tablesIn(database).some((name) => !bookkeepingTables.test(name) && database.prepare(`select 1 from ${quoteIdentifier(name)}`).get())
 
 /** Returns a phrase for what a home has lost. Returns null if the file is an intact home, is no home, or has been reset. */
-export function lossIn(database: DatabaseSyncInstance, marker: FileMarker | null): string | null {
+export function lossIn(database: DatabaseSyncInstance, path: string, marker: FileMarker | null): string | null {
   const tables = tablesIn(database)
   if (marker === null) {
     // The app's other files also have headrace_home, and a coordinator's file has headrace_decision.
     const hasRemains = homeTableNames().some((name) => !['headrace_home', 'headrace_decision'].includes(name) && tables.includes(name))
-    if (!hasRemains && !(hasStamp(database) && hasAppRows(database))) return null
+    if (!hasRemains && !(hasStamp(database, path) && hasAppRows(database))) return null
     if (hasRemains || applicationIdOf(database) === stamp) return "Headrace's tables"
-    return `Headrace's tables (if the database is new, delete ${stampFileOf(database)} and ${database.location()}.lock)`
+    return `Headrace's tables (if the database is new, delete ${stampFileOf(path)} and ${path}.lock)`
   }
   if (marker.position === null || moveStateOf(database) !== null) return null
   const missing = homeTableNames(sqliteVersion(database, homeTables)).filter((name) => !tables.includes(name))
@@ -80,12 +86,12 @@ export function lossIn(database: DatabaseSyncInstance, marker: FileMarker | null
 }
 
 /** Removes the remains of a home, so that the next start creates a new home. Must run in a transaction. */
-export function eraseHome(database: DatabaseSyncInstance): void {
+export function eraseHome(database: DatabaseSyncInstance, path: string): void {
   for (const name of homeTableNames()) database.exec(`drop table if exists ${name}`)
-  emptyStampFile(database)
+  emptyStampFile(database, path)
   if (applicationIdOf(database) === stamp) database.exec('pragma application_id = 0')
 }
 
-export function emptyStampFile(database: DatabaseSyncInstance): void {
-  if (hasStamp(database)) writeFile(stampFileOf(database), '', String(database.location()))
+export function emptyStampFile(database: DatabaseSyncInstance, path: string): void {
+  if (hasStamp(database, path)) writeFile(stampFileOf(path), '', path)
 }

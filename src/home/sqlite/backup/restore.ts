@@ -13,6 +13,7 @@ import { inheritPermissions, makeFolderForOwner } from '../../../std/os/private-
 import type { HomeCounts } from '../../contract.ts'
 import { finalizeCopies, copyError, sumsFile } from './backup.ts'
 import { lockHomeAfterReaders } from '../lock.ts'
+import { writeStampFile } from '../vanished-tables.ts'
 import { openImmutable, readMarker } from '../last-batch-marker.ts'
 import { readChunks, writeChunks } from './chunked-copy.ts'
 import { readLocations } from '../database-locations.ts'
@@ -111,11 +112,12 @@ export async function restoreApp(
   try {
     finishReplacement(home.path)
     const counts = await copyFiles()
-    for (const suffix of ['.lock', '.stamp']) inheritPermissions(home.path + suffix, `${home.path}.restored`)
+    inheritPermissions(`${home.path}.lock`, `${home.path}.restored`)
     replaceFiles(
       home.path,
       files.map(({ path }) => ({ fresh: `${path}.restored`, path })),
     )
+    writeStampFile(home.path)
     return counts
   } finally {
     release()
