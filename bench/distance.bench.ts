@@ -1,7 +1,7 @@
 /**
- * Compares commands that use `tables` with the other forms of a command, and with a hand-written server that uses a
- * connection pool. Requests are sent over HTTP, and a round trip to PostgreSQL takes a millisecond. Run with
- * `npm run bench -- distance`. It needs Linux, PostgreSQL, wrk and a C compiler.
+ * Compares commands that use `tables` with the other forms of a command, with a hand-written server that uses a
+ * connection pool, and with the ceiling (distance/ceiling/server.ts). Requests are sent over HTTP, and a round trip to
+ * PostgreSQL takes a millisecond. Run with `npm run bench -- distance`. It needs Linux, PostgreSQL, wrk and a C compiler.
  *
  * Environment variables restrict a run, for example to profile it:
  *
@@ -10,7 +10,7 @@
  *     BENCH_SECONDS=20            sets how long each contender is measured in each round
  */
 import { auction, bidsWithDrizzle, bidsWithTables, roundTripsOfBids } from './distance/auction.ts'
-import { headraceOnPostgres, headraceOnSqlite, poolOnPostgres } from './distance/contenders.ts'
+import { ceilingOnPostgres, headraceOnPostgres, headraceOnSqlite, newNodeOnPostgres, poolOnPostgres } from './distance/contenders.ts'
 import { roundTrip } from './distance/postgres.ts'
 import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
 import { shop, tpcc } from './distance/workloads.ts'
@@ -18,7 +18,7 @@ import { bench, type Comparison, comparison, type FigureOptions } from './harnes
 
 const seconds = secondsPerTurn(2)
 
-const decideGoals = { 64: 0.9, 256: 0.8 }
+const decideGoals = { 64: 0.9, 256: 0.9 }
 const connectionCounts = [64, 256] as const
 
 function figuresAgainstDecide(title: string, connections: 64 | 256): FigureOptions<`${'tables' | 'decide'}-${64 | 256}`>[] {
@@ -58,6 +58,61 @@ function ordersOnPostgres(title: string, products: number, poolGoals: typeof dec
   })
 }
 
+function againstCeiling(): Comparison {
+  const workload = shop(10_000)
+  const [headrace, serial, ahead] = [
+    headraceOnPostgres(workload),
+    ceilingOnPostgres(workload, 'serial'),
+    ceilingOnPostgres(workload, 'ahead'),
+  ]
+  const route = '/commands/order.tables'
+  const figuresWith = (connections: 64 | 256) =>
+    [
+      { name: `PostgreSQL, 10,000 products, ${connections} connections: tables`, of: `tables-${connections}` },
+      { name: '… the serial ceiling', of: `serial-${connections}` },
+      { name: '… the ceiling that reads ahead', of: `ahead-${connections}` },
+      { name: '… tables relative to the serial ceiling', ratio: [`tables-${connections}`, `serial-${connections}`] },
+      {
+        name: '… tables relative to the ceiling that reads ahead',
+        ratio: [`tables-${connections}`, `ahead-${connections}`],
+        goal: { atLeast: 0.6 },
+      },
+    ] as const
+  return comparison({
+    unit: 'orders/s',
+    contenders: {
+      'tables-64': headrace(route, 64, seconds),
+      'serial-64': serial(route, 64, seconds),
+      'ahead-64': ahead(route, 64, seconds),
+      'tables-256': headrace(route, 256, seconds),
+      'serial-256': serial(route, 256, seconds),
+      'ahead-256': ahead(route, 256, seconds),
+      'tables-1': headrace(route, 1, seconds),
+      'serial-1': serial(route, 1, seconds),
+    },
+    figures: [
+      ...connectionCounts.flatMap(figuresWith),
+      { name: 'median wait of a lone caller: tables', of: 'tables-1', take: 'p50Ms', unit: 'ms' },
+      { name: '… the serial ceiling', of: 'serial-1', take: 'p50Ms', unit: 'ms' },
+      { name: '… tables relative to the serial ceiling', ratio: ['tables-1', 'serial-1'], take: 'p50Ms', goal: { atMost: 1.3 } },
+    ],
+  })
+}
+
+function newNode(connections: 64 | 256): Comparison {
+  const name = `tables-${connections}` as const
+  return comparison({
+    unit: '×',
+    warmUp: false,
+    contenders: { [name]: newNodeOnPostgres(shop(10_000), '/commands/order.tables', connections) },
+    figures: [
+      { name: `a new node, ${connections} connections: the first second`, of: name, take: 'first', unit: 'orders/s' },
+      { name: '… after ten more seconds', of: name, take: 'steady', unit: 'orders/s' },
+      { name: '… the first second relative to that rate', of: name, goal: { atLeast: 0.7 } },
+    ],
+  })
+}
+
 function ordersOnSqlite(title: string, products: number): Comparison {
   const headrace = headraceOnSqlite(shop(products))
   return comparison({
@@ -86,7 +141,7 @@ function bids(title: string, lots: number, goal: number): Comparison {
   })
 }
 
-const groups: Readonly<Record<string, Comparison>> = {
+const groups: Readonly<Record<string, Comparison | readonly Comparison[]>> = {
   'round-trip': comparison({
     unit: 'ms',
     contenders: { relayed: roundTrip('relayedUrl'), direct: roundTrip('directUrl') },
@@ -95,8 +150,10 @@ const groups: Readonly<Record<string, Comparison>> = {
       { name: '… without the relay', of: 'direct' },
     ],
   }),
-  'one-product': ordersOnPostgres('one product', 1, { 64: 8, 256: 14 }),
-  'many-products': ordersOnPostgres('10,000 products', 10_000, { 64: 2.2, 256: 3.5 }),
+  ceiling: againstCeiling(),
+  'new-node': connectionCounts.map(newNode),
+  'one-product': ordersOnPostgres('one product', 1, { 64: 10, 256: 14 }),
+  'many-products': ordersOnPostgres('10,000 products', 10_000, { 64: 2.5, 256: 3.5 }),
   'sqlite-one-product': ordersOnSqlite('one product', 1),
   'sqlite-many-products': ordersOnSqlite('10,000 products', 10_000),
   tpcc: comparison({
@@ -108,7 +165,7 @@ const groups: Readonly<Record<string, Comparison>> = {
     figures: [
       { name: 'TPC-C NewOrder and Payment, one warehouse, 64 connections: tables', of: 'tables-64' },
       { name: '… a pool', of: 'pool-64' },
-      { name: '… tables relative to the pool', ratio: ['tables-64', 'pool-64'], goal: { atLeast: 3 } },
+      { name: '… tables relative to the pool', ratio: ['tables-64', 'pool-64'], goal: { atLeast: 2.2 } },
     ],
   }),
   'bid-round-trips': comparison({

@@ -112,6 +112,36 @@ export function poolOnPostgres(workload: Workload): Contenders {
   return contendersOf(workload, (workplace) => openOnPostgres(workload, startPool, workplace))
 }
 
+export function ceilingOnPostgres(workload: Workload, mode: 'serial' | 'ahead'): Contenders {
+  const start: StartServer = async (databaseUrl) => {
+    const { child, message } = await forkChild<{ url: string }>('../distance/ceiling/server.ts', [databaseUrl, mode])
+    return { child, url: message.url }
+  }
+  return contendersOf(workload, (workplace) => openOnPostgres(workload, start, workplace))
+}
+
+/** Starts a new node in each round, and divides its rate in the first second by its rate after ten more seconds of load. */
+export function newNodeOnPostgres(workload: Workload, route: string, connections: number): ContenderFactory {
+  return async (workplace) => {
+    await distantPostgres.enter(workplace)
+    return {
+      async run({ quick, signal }) {
+        const { url, readSums, close } = await openOnPostgres(workload, startHeadrace(workload.app), workplace)
+        try {
+          const load = { url, route, connections, settings: workload.settings, signal }
+          const first = await runWrk({ ...load, warmUpSeconds: 0, seconds: 1 })
+          const steady = await runWrk({ ...load, warmUpSeconds: quick ? 0 : 10, seconds: quick ? 0.2 : 2 })
+          verify(await readSums(), first.committed + steady.committed)
+          return { value: first.perSecond / steady.perSecond, first: first.perSecond, steady: steady.perSecond }
+        } finally {
+          await close()
+        }
+      },
+      close: () => distantPostgres.leave(),
+    }
+  }
+}
+
 export function withSqlite<Result>(file: string, work: (database: InstanceType<typeof DatabaseSync>) => Result): Result {
   const database = new DatabaseSync(file)
   try {

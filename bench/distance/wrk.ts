@@ -5,7 +5,6 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 
-const warmUpSeconds = 1
 const responseSecondsMax = 20
 
 export interface LoadOptions {
@@ -13,6 +12,8 @@ export interface LoadOptions {
   readonly route: string
   readonly connections: number
   readonly seconds: number
+  /** Default: 1. With 0, the measured period begins with the first response. */
+  readonly warmUpSeconds?: number
   /** The workload's settings for requests.lua. */
   readonly settings: Readonly<Record<string, string | number>>
   readonly signal: AbortSignal
@@ -29,7 +30,8 @@ export interface LoadResult {
   readonly p99Ms: number
 }
 
-export async function runWrk({ url, route, connections, seconds, settings, signal }: LoadOptions): Promise<LoadResult> {
+export async function runWrk(options: LoadOptions): Promise<LoadResult> {
+  const { url, route, connections, seconds, warmUpSeconds = 1, settings, signal } = options
   const script = fileURLToPath(new URL('./requests.lua', import.meta.url))
   const secondsMax = Math.ceil(warmUpSeconds + seconds + responseSecondsMax)
   const variables = Object.entries({
