@@ -13,18 +13,21 @@
  * this, store the lifetime in a constant before the `await`, and wait with `untilClosed`.
  */
 import { setMaxListeners } from 'node:events'
+import { InFlightMap } from '../collections/in-flight-map.ts'
 import { deferred } from './deferred.ts'
 import { detach, reportDefect } from './detach.ts'
 import { isThenable } from './thenable.ts'
 import { withCancellation, type Release } from './timeout.ts'
+import { Wakeup } from './wakeup.ts'
 
 /** A 'busy' timer keeps the process alive. An 'idle' timer does not. */
 export type TimerKind = 'busy' | 'idle'
 
 export class Lifetime {
   readonly #closedError: () => Error
-  readonly #running = new Set<Promise<unknown>>()
-  readonly #closeListeners = new Set<() => void>()
+  readonly #closeListeners = new InFlightMap<object, () => void>()
+  readonly #idle = new Wakeup()
+  #runningCount = 0
   #abortController: AbortController | null = null
   #closed: Promise<void> | null = null
 
@@ -58,10 +61,10 @@ export class Lifetime {
    * the object is already closed. Returns a function that removes the listener.
    */
   onClose(end: () => void): () => void {
-    const once = (): void => end()
+    const key = {}
     if (this.#closed !== null) end()
-    else this.#closeListeners.add(once)
-    return () => this.#closeListeners.delete(once)
+    else this.#closeListeners.set(key, end)
+    return () => this.#closeListeners.delete(key)
   }
 
   /**
@@ -82,14 +85,13 @@ export class Lifetime {
 
   /** Makes `settled` wait for work that is already running. The caller must still handle a rejection of the returned promise. */
   track<T>(work: Promise<T>): Promise<T> {
-    const tracked = work.finally(() => this.#running.delete(work))
-    this.#running.add(work)
-    return tracked
+    this.#runningCount += 1
+    return work.then(this.#onFinished, this.#onFailed)
   }
 
   /** Resolves when all tracked work has finished, including tracked work that starts during the wait. Never rejects. */
   async settled(): Promise<void> {
-    while (this.#running.size > 0) await Promise.allSettled(this.#running)
+    while (this.#runningCount > 0) await this.#idle.wait()
   }
 
   /**
@@ -144,7 +146,7 @@ export class Lifetime {
     const closed = deferred<void>()
     this.#closed = closed.promise
     this.#abortController?.abort(this.#closedError())
-    for (const end of this.#closeListeners) {
+    for (const end of this.#closeListeners.values()) {
       try {
         end()
       } catch (error) {
@@ -162,6 +164,15 @@ export class Lifetime {
   /** Closes this `Lifetime` object without waiting for the work in flight that it tracks. */
   end(): void {
     if (this.#closed === null) detach(this.close(() => undefined))
+  }
+
+  readonly #onFinished = <T>(result: T): T => {
+    if (--this.#runningCount === 0) this.#idle.wake()
+    return result
+  }
+
+  readonly #onFailed = (error: unknown): never => {
+    throw this.#onFinished(error)
   }
 
   #registerTimer(timer: NodeJS.Timeout, kind: TimerKind): () => void {
