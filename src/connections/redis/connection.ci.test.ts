@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
 import { blockEventLoop } from '../../../test/support/process-pause.ts'
@@ -57,6 +57,17 @@ describe.skipIf(missing !== null)(`a Redis connection${missing === null ? '' : `
     server = await startRedis({ password })
   })
   afterAll(() => server.stop())
+
+  it('sends a burst in order and in few writes, and starts before the burst has ended', () =>
+    withConnection({ url: server.url }, async (connection) => {
+      await connection.call('connecting', (client) => client.ping())
+      const writes = vi.spyOn((connection.client as Redis).stream, '_writev' as never) as unknown as { mock: { calls: [unknown[]][] } }
+      const numbers = Array.from({ length: 100 }, (_, index) => index + 1)
+      const replies = numbers.map(() => connection.call('counting', (client) => client.incr('burst')))
+      expect(await Promise.all(replies)).toEqual(numbers)
+      // The first call is written by itself, because no other call is pending.
+      expect(writes.mock.calls.map(([chunks]) => chunks.length)).toEqual([8, 8, 16, 32, 35])
+    }))
 
   const ping = (connection: RedisConnection): Promise<string> => connection.call('a ping', (client) => client.ping())
   const responds = (connection: RedisConnection): Promise<void> =>

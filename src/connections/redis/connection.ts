@@ -17,6 +17,7 @@ import { inspect } from 'node:util'
 import { type Cluster, Redis, type RedisOptions } from 'ioredis'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { checkInteger } from '../../std/options/bounds.ts'
+import { InFlightMap } from '../../std/collections/in-flight-map.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -54,6 +55,8 @@ export function redisScript(text: string): RedisScript {
   return { text, sha: createHash('sha1').update(text).digest('hex') }
 }
 
+/** The number of calls in the first write of a burst. With fewer, the system calls would cost more than the overlap saves. */
+const firstWriteCalls = 8
 const reconnectBaseMs = 50
 const reconnectMaxMs = 1_000
 
@@ -61,6 +64,7 @@ const retryStrategy = (times: number): number => backoffMs(times, reconnectBaseM
 const ignore = (): void => {}
 
 interface PendingCall {
+  readonly id: number
   readonly operation: string
   readonly deadline: number
   /**
@@ -91,10 +95,12 @@ export class RedisConnection {
    * The calls that are waiting for a response. All calls have the same timeout, so they expire in the order in which
    * they started. A single timer for the oldest call is therefore enough.
    */
-  readonly #pending = new Set<PendingCall>()
+  readonly #pending = new InFlightMap<number, PendingCall>()
+  #nextCallId = 0
   #cancelTimeout: (() => void) | null = null
   #lastError: Error | null = null
-  #isCorked = false
+  /** The corked socket, and the number of calls in the current burst so far and at its next write. */
+  #corked: { readonly stream: Redis['stream']; calls: number; writeAt: number } | null = null
   /** True if the client's current connection has reached the 'ready' state. */
   #wasReady: boolean
   #replicaReconnectAt = Number.NEGATIVE_INFINITY
@@ -157,7 +163,7 @@ export class RedisConnection {
       const pending = this.#begin(operation, reject, isMain)
       work.then(
         (value) => {
-          this.#pending.delete(pending)
+          this.#pending.delete(pending.id)
           resolve(value)
         },
         (error: unknown) => this.#fail(pending, error),
@@ -182,33 +188,40 @@ export class RedisConnection {
     return new Promise((resolve, reject) => {
       const pending = this.#begin(operation, reject, true)
       const onReply = (value: unknown): void => {
-        this.#pending.delete(pending)
+        this.#pending.delete(pending.id)
         resolve(value)
       }
       this.#evalsha[as](script.sha, 1, key, ...args).then(onReply, (error: unknown) => {
         // Do not resend a Redis script whose caller has stopped waiting. The caller may already have sent calls to undo the
         // script's effect, and the script would arrive after them.
-        if (!errorMessage(error).startsWith('NOSCRIPT') || !this.#pending.has(pending)) return this.#fail(pending, error)
+        if (!errorMessage(error).startsWith('NOSCRIPT') || this.#pending.get(pending.id) === undefined) return this.#fail(pending, error)
         this.#eval[as](script.text, 1, key, ...args).then(onReply, (reason: unknown) => this.#fail(pending, reason))
       })
     })
   }
 
   /**
-   * Combines the calls from one turn of the event loop into a single socket write. One system call per Redis call would
-   * cost more than all the other work.
+   * Combines a burst, which is the calls from one turn of the event loop, into few socket writes. One system call per
+   * Redis call would cost more than all the other work. But with a single write, this process and the server would take
+   * turns instead of working at the same time. So the burst is also written whenever its length has doubled.
    */
   #corkUntilNextTick(): void {
+    if (this.#corked !== null) {
+      if (this.#corked.calls++ < this.#corked.writeAt) return
+      this.#corked.writeAt *= 2
+      this.#corked.stream.uncork()
+      return this.#corked.stream.cork()
+    }
     // If no other call is pending, send this call immediately instead of buffering it.
-    if (this.#isCorked || this.#pending.size === 0 || this.cluster) return
+    if (this.#pending.size === 0 || this.cluster) return
     const { stream } = this.client as Redis
     if (stream === undefined || stream.destroyed) return
-    this.#isCorked = true
+    this.#corked = { stream, calls: 1, writeAt: firstWriteCalls }
     stream.cork()
     // This callback runs after the promise callbacks that are currently queued, so the Redis calls that they make are sent in the
     // same socket write.
     process.nextTick(() => {
-      this.#isCorked = false
+      this.#corked = null
       stream.uncork()
     })
   }
@@ -265,7 +278,7 @@ export class RedisConnection {
   close(): Promise<void> {
     return this.lifetime.close(() => {
       this.#cancelTimeout?.()
-      for (const pending of this.#pending) pending.reject(this.#closedError())
+      for (const pending of this.#pending.values()) pending.reject(this.#closedError())
       this.#pending.clear()
       for (const subscriber of this.#subscribers) subscriber.disconnect()
       this.client.off('error', this.#rememberError)
@@ -313,15 +326,15 @@ export class RedisConnection {
   }
 
   #begin(operation: string, reject: (error: HeadraceError) => void, isMain: boolean): PendingCall {
-    const pending: PendingCall = { operation, reject, isMain, deadline: performance.now() + this.timeoutMs }
-    this.#pending.add(pending)
+    const pending: PendingCall = { id: this.#nextCallId++, operation, reject, isMain, deadline: performance.now() + this.timeoutMs }
+    this.#pending.set(pending.id, pending)
     this.#cancelTimeout ??= ioTimeout(this.timeoutMs, this.#expire)
     return pending
   }
 
   #fail(pending: PendingCall, error: unknown): void {
     // A call that is no longer pending has already been rejected by its timeout.
-    if (this.#pending.delete(pending)) pending.reject(this.translateError(pending.operation, error))
+    if (this.#pending.delete(pending.id)) pending.reject(this.translateError(pending.operation, error))
     if (isReadOnly(errorMessage(error))) this.#reconnectFromReplica()
   }
 
@@ -363,12 +376,12 @@ export class RedisConnection {
 
   #expire = (readUntil: number): void => {
     this.#cancelTimeout = null
-    for (const pending of this.#pending) {
+    for (const pending of this.#pending.values()) {
       if (pending.deadline > readUntil) {
         this.#cancelTimeout = ioTimeout(Math.max(0, Math.ceil(pending.deadline - performance.now())), this.#expire)
         return
       }
-      this.#pending.delete(pending)
+      this.#pending.delete(pending.id)
       pending.reject(this.#timeoutError(pending.operation))
       if (pending.isMain) this.#reconnectIfStalled()
     }
