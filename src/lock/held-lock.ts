@@ -106,7 +106,7 @@ export class HeldLock {
     this.#autoExtends = extend
     this.#extendAt = extend ? grant.endsAt - ttlMs * (1 - extendShare) : Number.POSITIVE_INFINITY
     this.heldSince = owner.clock.now()
-    this.#arm()
+    this.#arm(this.heldSince)
   }
 
   /** False as soon as the lease may have expired, even if no timer has had a chance to run. */
@@ -169,11 +169,11 @@ export class HeldLock {
   async release(): Promise<boolean> {
     if (this.#state !== 'held') return false
     const { releases, clock } = this.#owner
-    const inTime = this.held
+    const sentAt = clock.now()
+    const inTime = sentAt < this.#lostAt
     this.#state = 'released'
     this.#disarm()
     this.#owner.onLockReleased(this)
-    const sentAt = clock.now()
     const result = await releases.release(this.key, this.id, this.#releaseRetryUntil)
     if (this.#mayHavePendingRequest()) detach(releases.releaseUnconfirmed(this.key, this.id, this.#releaseRetryUntil))
     if (result === null) return inTime
@@ -219,14 +219,14 @@ export class HeldLock {
     return reason
   }
 
-  #arm(): void {
+  #arm(now = this.#owner.clock.now()): void {
     if (this.#state !== 'held') return
     const at = this.#extending ? this.#lostAt : Math.min(this.#extendAt, this.#lostAt)
     if (this.#timer !== null && at === this.#timerAt) return
     this.#disarm()
     this.#timerAt = at
     // Round the timer's delay down, as Node.js does. A lease must be given up before it expires, and an early extension is harmless.
-    this.#timer = this.#owner.clock.set(this.#tick, Math.max(1, Math.floor(at - this.#owner.clock.now())), 'idle')
+    this.#timer = this.#owner.clock.set(this.#tick, Math.max(1, Math.floor(at - now)), 'idle')
   }
 
   #disarm(): void {

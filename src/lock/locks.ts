@@ -7,6 +7,7 @@
  * A lock alone is never safe: a holder that is paused beyond its lease continues to write when it resumes. Pass `lease`
  * to the fence of each database that you write to.
  */
+import { InFlightMap } from '../std/collections/in-flight-map.ts'
 import { Totals } from '../std/collections/named-sums.ts'
 import { detach } from '../std/async/detach.ts'
 import { publish } from '../std/diagnostics.ts'
@@ -91,7 +92,7 @@ class EngineLocks implements Locks, HeldLockOwner {
   readonly #lifetime = new Lifetime(() => new HeadraceError('lock-closed'))
   readonly #defaults: AcquireSettings
   readonly #waiters: Waiters
-  readonly #heldLocks = new Map<string, HeldLock>()
+  readonly #heldLocks = new InFlightMap<string, HeldLock>()
   readonly #countHeld: (count: number) => number
   readonly #countWaiting: (count: number) => number
   #nextId = 0
@@ -131,7 +132,8 @@ class EngineLocks implements Locks, HeldLockOwner {
 
   async acquire(key: string | readonly string[], options?: AcquireOptions): Promise<Lease> {
     const settings = checkAcquire(options, this.#defaults)
-    return this.#acquire(checkKeys(key), settings.shared ? shared : exclusive, settings)
+    const keys = checkKeys(key)
+    return (await this.#tryAcquire(keys, settings.shared ? shared : exclusive, settings)) ?? this.#throwNotFree(keys)
   }
 
   async tryAcquire(key: string | readonly string[], options?: Omit<AcquireOptions, 'waitMs'>): Promise<Lease | null> {
@@ -157,7 +159,7 @@ class EngineLocks implements Locks, HeldLockOwner {
     return {
       acquire: async (options) => {
         const { settings, share } = parseOptions(options)
-        return this.#acquire(keys, share, settings)
+        return (await this.#tryAcquire(keys, share, settings)) ?? this.#throwNotFree(keys)
       },
       tryAcquire: async (options) => {
         const { settings, share } = parseOptions({ ...options, waitMs: 0 })
@@ -194,17 +196,15 @@ class EngineLocks implements Locks, HeldLockOwner {
 
   onLockLost(lock: HeldLock): void {
     this.#heldLocks.delete(lock.id)
-    this.#publishEvent('lost', lock.key, 0, this.clock.now() - lock.heldSince)
+    this.#publishEvent('lost', lock.key, { heldSince: lock.heldSince })
   }
 
   onLockReleased(lock: HeldLock): void {
     this.#heldLocks.delete(lock.id)
-    this.#publishEvent('released', lock.key, 0, this.clock.now() - lock.heldSince)
+    this.#publishEvent('released', lock.key, { heldSince: lock.heldSince })
   }
 
-  async #acquire(keys: readonly string[], share: PermitRequest, settings: AcquireSettings): Promise<Lease> {
-    const lease = await this.#tryAcquire(keys, share, settings)
-    if (lease !== null) return lease
+  #throwNotFree(keys: readonly string[]): never {
     const heldKey = keys.find((key) => this.#isHeldInProcess(key))
     const hint = heldKey === undefined ? '' : ` A lease of this process holds ${JSON.stringify(heldKey)}.`
     throw new HeadraceError(
@@ -248,8 +248,7 @@ class EngineLocks implements Locks, HeldLockOwner {
     const locks: HeldLock[] = []
     try {
       for (const key of keys) {
-        const waitMs = settings.waitMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - this.clock.now()))
-        const lock = await this.#lifetime.track(this.#acquireKey(key, share, settings, waitMs))
+        const lock = await this.#lifetime.track(this.#acquireKey(key, share, settings, deadline))
         if (lock === null) {
           await this.#releaseAll(locks)
           return null
@@ -296,11 +295,13 @@ class EngineLocks implements Locks, HeldLockOwner {
     return keys
   }
 
-  async #acquireKey(key: string, share: PermitRequest, settings: AcquireSettings, waitMs: number): Promise<HeldLock | null> {
+  async #acquireKey(key: string, share: PermitRequest, settings: AcquireSettings, deadline: number): Promise<HeldLock | null> {
     // A lease may cover several keys, which are acquired one at a time. The lock client may have been closed since the previous
     // key was acquired.
     this.#lifetime.throwIfClosed()
     const { ttlMs } = settings
+    const requestedAt = this.clock.now()
+    const waitMs = settings.waitMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - requestedAt))
     const request: LockRequest = {
       key,
       id: `${this.engine.client}/${(this.#nextId++).toString(36)}`,
@@ -310,22 +311,21 @@ class EngineLocks implements Locks, HeldLockOwner {
       waitMs,
       tokenFloor: Math.max(settings.tokenFloor, this.#highestToken),
     }
-    const requestedAt = this.clock.now()
     let grant: Grant | null
     try {
-      grant = waitMs === 0 ? await this.#waiters.tryAcquire(request) : await this.#waiters.acquire(request, settings.signal)
+      grant = waitMs === 0 ? await this.#waiters.tryAcquire(request) : await this.#waiters.acquire(request, settings.signal, requestedAt)
     } catch (error) {
-      this.#publishEvent('refused', key, this.clock.now() - requestedAt)
+      this.#publishEvent('refused', key, { requestedAt })
       throw this.#lifetime.isClosed || !this.#isHeldInProcess(key) ? error : withHeldHereHint(error, key)
     }
     if (grant === null) {
-      this.#publishEvent('refused', key, this.clock.now() - requestedAt)
+      this.#publishEvent('refused', key, { requestedAt })
       return null
     }
     if (grant.token > this.#highestToken && grant.token < Date.now() * 1_000 + tokenAheadMax) this.#highestToken = grant.token
     const lock = new HeldLock(this, request, grant, settings.extend)
     this.#heldLocks.set(request.id, lock)
-    this.#publishEvent('granted', key, this.clock.now() - requestedAt)
+    this.#publishEvent('granted', key, { requestedAt })
     if (this.#lifetime.isClosed) {
       await lock.release()
       this.#lifetime.throwIfClosed()
@@ -339,7 +339,7 @@ class EngineLocks implements Locks, HeldLockOwner {
     settings: AcquireSettings,
     run: (lease: Lease) => Promise<T> | T,
   ): Promise<T> {
-    const lease = await this.#acquire(keys, share, settings)
+    const lease = (await this.#tryAcquire(keys, share, settings)) ?? this.#throwNotFree(keys)
     let result: T
     try {
       result = await (lease instanceof MultiKeyLease
@@ -366,10 +366,18 @@ class EngineLocks implements Locks, HeldLockOwner {
     return false
   }
 
-  #publishEvent(event: 'waiting' | 'granted' | 'refused' | 'released' | 'lost', key: string, waitMs = 0, heldMs = 0): void {
+  #publishEvent(
+    event: 'waiting' | 'granted' | 'refused' | 'released' | 'lost',
+    key: string,
+    times: { requestedAt?: number; heldSince?: number } = {},
+  ): void {
     const held = this.#countHeld(this.#heldLocks.size)
     const waiting = this.#countWaiting(this.#waiters.waiting)
-    publish('headrace:lock', () => ({ engine: this.engine.engine, event, key, waitMs, heldMs, held, waiting }))
+    publish('headrace:lock', () => {
+      const now = this.clock.now()
+      const { requestedAt = now, heldSince = now } = times
+      return { engine: this.engine.engine, event, key, waitMs: now - requestedAt, heldMs: now - heldSince, held, waiting }
+    })
   }
 }
 

@@ -26,6 +26,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import type { LockAnswer, LockEngine, LockRequest } from './contract.ts'
 import { backoffMs } from '../std/async/backoff.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
+import { InFlightMap } from '../std/collections/in-flight-map.ts'
 import { detach } from '../std/async/detach.ts'
 import { isRetryable } from '../std/async/retry.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
@@ -117,7 +118,7 @@ export class Waiters {
   readonly #random: () => number
   readonly #waitersMax: number
   readonly #onQueued: (key: string) => void
-  readonly #waiters = new Map<string, Waiter>()
+  readonly #waiters = new InFlightMap<string, Waiter>()
   readonly #keys = new Map<string, KeyQueue>()
   #waiting = 0
 
@@ -163,14 +164,13 @@ export class Waiters {
   }
 
   /** Waits for the lock. Rejects with 'lock-timeout', the reason of the aborted signal, or the engine's error. */
-  acquire(request: LockRequest, signal: AbortSignal | undefined): Promise<Grant> {
+  acquire(request: LockRequest, signal: AbortSignal | undefined, now: number): Promise<Grant> {
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error)
     if (this.#waiters.size >= this.#waitersMax) {
       return Promise.reject(
         new HeadraceError('lock-queue-full', `${this.#waitersMax} callers in this process are already waiting for locks (waitersMax).`),
       )
     }
-    const now = this.#clock.now()
     const waiter: Waiter = {
       request,
       done: deferred<Grant>(),
@@ -193,7 +193,7 @@ export class Waiters {
     }
     // Register the waiter before sending its request, because the notification may arrive before the response.
     this.#waiters.set(request.id, waiter)
-    detach(this.#request(waiter))
+    detach(this.#lifetime.track(this.#sendRequest(waiter, now)))
     if (signal === undefined) return waiter.done.promise
     const abort = (): void => this.#abandon(waiter, signal.reason)
     signal.addEventListener('abort', abort, { once: true })
@@ -236,10 +236,9 @@ export class Waiters {
   }
 
   /** Sends a waiting caller's request for a lock to the engine, and handles the response. Never throws. */
-  async #sendRequest(waiter: Waiter): Promise<void> {
+  async #sendRequest(waiter: Waiter, sentAt = this.#clock.now()): Promise<void> {
     waiter.isRequesting = true
     waiter.mustRequestAgain = false
-    const sentAt = this.#clock.now()
     let result: LockAnswer | HeadraceError
     try {
       result = await this.#engine.acquire(

@@ -90,21 +90,18 @@ class RedisLockEngine implements LockEngine {
   }
 
   async acquire(request: LockRequest): Promise<LockAnswer> {
-    const redisKey = this.#redisKey(request.key)
-    if (request.waitMs > 0) {
+    const { key, id, permits, limit, ttlMs, waitMs, tokenFloor } = request
+    const redisKey = this.#redisKey(key)
+    if (waitMs > 0) {
       if (this.#connection.cluster) {
         // In a Redis cluster, each lock needs its own notification channel. First try to acquire the lock without waiting, and
         // subscribe only if the lock is not free.
-        const first = await this.#runAcquire(redisKey, request, 0)
+        const first = await this.acquire({ ...request, waitMs: 0 })
         if (first.state !== 'refused') return first
       }
-      await this.#notifications.ready(redisKey, request.waitMs)
+      const subscribing = this.#notifications.ready(redisKey, waitMs)
+      if (subscribing !== undefined) await subscribing
     }
-    return this.#runAcquire(redisKey, request, request.waitMs)
-  }
-
-  async #runAcquire(redisKey: string, request: LockRequest, waitMs: number): Promise<LockAnswer> {
-    const { key, id, permits, limit, ttlMs, tokenFloor } = request
     const keepMs = ttlMs + this.#tokenMemoryMs
     const floor = String(tokenFloor).padStart(16, '0')
     const args = permits === readWriteLimit ? [id, keepMs, waitMs, floor] : [id, keepMs, waitMs, floor, ` ${permits} ${limit} `]

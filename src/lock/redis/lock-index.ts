@@ -52,16 +52,22 @@ if longest > 0 and redis.call('PTTL', I) < longest then redis.call('PEXPIRE', I,
 const readScript = redisScript(`return redis.call('ZRANGE', KEYS[1], -${readEntriesMax}, -1)`)
 
 interface PendingEntry {
+  readonly key: string
+  /** The id of the acquisition. Empty if another client holds the key. */
+  readonly id: string
   readonly ms: number
   /** True if the index of lock acquisitions in Redis may already contain this entry. */
   readonly mayBeIndexed: boolean
 }
 
+/** An acquisition has only one key, so its id is enough to identify its entry. An id never starts with a space. */
+const nameOf = (key: string, id: string): string => id || ` ${key}`
+
 export class LockIndex {
   readonly #connection: RedisConnection
   readonly #name: string
   readonly #writes = new Coalescer(() => this.#write())
-  /** The pending updates to the index that is used to list locks, keyed by the index entry's text `<acquisition id> <key>`. */
+  /** The pending updates to the index that is used to list locks, keyed by `nameOf`. */
   #pending = new Map<string, PendingEntry>()
   #isBatching = false
 
@@ -75,8 +81,7 @@ export class LockIndex {
    * waits for it, for at most `ms` milliseconds.
    */
   add(key: string, id: string, ms: number, mayBeIndexed: boolean): void {
-    const entry = `${id} ${key}`
-    this.#enqueue(entry, { ms, mayBeIndexed: this.#pending.get(entry)?.mayBeIndexed ?? mayBeIndexed })
+    this.#enqueue({ key, id, ms, mayBeIndexed: this.#pending.get(nameOf(key, id))?.mayBeIndexed ?? mayBeIndexed })
   }
 
   /**
@@ -88,9 +93,9 @@ export class LockIndex {
   }
 
   remove(key: string, id: string): void {
-    const entry = `${id} ${key}`
-    if (this.#pending.get(entry)?.mayBeIndexed === false) this.#pending.delete(entry)
-    else this.#enqueue(entry, { ms: 0, mayBeIndexed: true })
+    const name = nameOf(key, id)
+    if (this.#pending.get(name)?.mayBeIndexed === false) this.#pending.delete(name)
+    else this.#enqueue({ key, id, ms: 0, mayBeIndexed: true })
   }
 
   /** Returns the lock keys that may be in use. Waits briefly first, so that other clients can write their pending index entries. */
@@ -100,8 +105,9 @@ export class LockIndex {
     return [...new Set(entries.reverse().map((entry) => entry.slice(entry.indexOf(' ') + 1)))]
   }
 
-  #enqueue(entry: string, pending: PendingEntry): void {
-    if (this.#pending.size < pendingEntriesMax || this.#pending.has(entry)) this.#pending.set(entry, pending)
+  #enqueue(entry: PendingEntry): void {
+    const name = nameOf(entry.key, entry.id)
+    if (this.#pending.size < pendingEntriesMax || this.#pending.has(name)) this.#pending.set(name, entry)
     if (!this.#isBatching) detach(this.#flushAndReschedule())
   }
 
@@ -120,11 +126,11 @@ export class LockIndex {
     this.#pending = new Map()
     try {
       for (; remaining.length > 0; remaining.splice(0, writeEntriesMax)) {
-        const args = remaining.slice(0, writeEntriesMax).flatMap(([entry, { ms }]) => [entry, Math.ceil(ms)])
+        const args = remaining.slice(0, writeEntriesMax).flatMap(([, { key, id, ms }]) => [`${id} ${key}`, Math.ceil(ms)])
         await this.#connection.script('writing the index of locks', writeScript, this.#name, args)
       }
     } finally {
-      for (const [entry, { ms }] of remaining) if (!this.#pending.has(entry)) this.#enqueue(entry, { ms, mayBeIndexed: true })
+      for (const [name, entry] of remaining) if (!this.#pending.has(name)) this.#enqueue({ ...entry, mayBeIndexed: true })
     }
   }
 }
