@@ -8,6 +8,7 @@
  */
 import { detach } from '../../std/async/detach.ts'
 import { aborted, withCancellation } from '../../std/async/timeout.ts'
+import { InFlightMap } from '../../std/collections/in-flight-map.ts'
 import type { TransactionClock } from '../clock.ts'
 
 export class Cancellation {
@@ -73,7 +74,7 @@ interface DeadlineEntry {
 /** Tracks many deadlines with a single timer. The timer runs only while at least one deadline is pending. */
 export class Deadlines {
   readonly #clock: TransactionClock
-  readonly #entries = new Set<DeadlineEntry>()
+  readonly #entries = new InFlightMap<DeadlineEntry, DeadlineEntry>()
   #wake: AbortController | null = null
   /** The time at which the shared timer fires next. */
   #nextExpiresAt = Number.POSITIVE_INFINITY
@@ -85,7 +86,7 @@ export class Deadlines {
   /** Calls `onTimeout` after `timeoutMs`. Returns a function that cancels the timeout. */
   add(timeoutMs: number, onTimeout: () => void): () => void {
     const entry: DeadlineEntry = { expiresAt: this.#clock.now() + timeoutMs, onTimeout }
-    this.#entries.add(entry)
+    this.#entries.set(entry, entry)
     if (this.#wake === null) detach(this.#run())
     else if (entry.expiresAt < this.#nextExpiresAt) this.#wake.abort(null)
     return () => {
@@ -97,11 +98,11 @@ export class Deadlines {
   async #run(): Promise<void> {
     while (this.#entries.size > 0) {
       this.#nextExpiresAt = Number.POSITIVE_INFINITY
-      for (const { expiresAt } of this.#entries) this.#nextExpiresAt = Math.min(this.#nextExpiresAt, expiresAt)
+      for (const { expiresAt } of this.#entries.values()) this.#nextExpiresAt = Math.min(this.#nextExpiresAt, expiresAt)
       this.#wake = new AbortController()
       await this.#clock.pause(Math.max(0, this.#nextExpiresAt - this.#clock.now()), this.#wake.signal)
       const now = this.#clock.now()
-      for (const entry of this.#entries) {
+      for (const entry of this.#entries.values()) {
         if (entry.expiresAt > now) continue
         this.#entries.delete(entry)
         entry.onTimeout()

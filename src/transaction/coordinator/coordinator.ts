@@ -13,6 +13,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
+import { InFlightMap } from '../../std/collections/in-flight-map.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd } from '../../databases/participant-contract.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
@@ -140,7 +141,7 @@ class OpenCoordinator implements AppCoordinator {
   readonly #slots: Semaphore
   readonly #random: () => number
   /** The running and queued transactions. Each deferred promise resolves when its transaction ends. */
-  readonly #running = new Map<Cancellation, Deferred<void>>()
+  readonly #running = new InFlightMap<Cancellation, Deferred<void>>()
   readonly #deadlines: Deadlines
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
   #nestingChecks = 0

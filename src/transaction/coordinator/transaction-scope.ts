@@ -16,6 +16,21 @@ const enclosingSavepoints = new AsyncLocalStorage<readonly symbol[]>()
  */
 let openSavepointCount = 0
 
+const signalKey = Symbol('signal')
+type View = Omit<Transaction, 'signal'> & { readonly [signalKey]: () => AbortSignal }
+
+/**
+ * Creates the signal on demand. All transactions share this getter, because V8 stores a getter in the old generation. A
+ * closure would keep its whole transaction in memory until a full collection.
+ */
+const signalProperty: PropertyDescriptor = {
+  enumerable: true,
+  configurable: true,
+  get(this: View) {
+    return this[signalKey]()
+  },
+}
+
 /**
  * Calls the transaction's callback, then waits for any savepoint that the callback left open. Without that wait, the
  * commit would include only part of the savepoint's work.
@@ -29,12 +44,10 @@ export async function runCallback<T>(
   let openSavepoint = null as Deferred<void> | null
   let hasReturned = false
   const nameOf = (key: string): string => keys.get(key) ?? key
-  const view: Transaction = {
+  const view: View = {
     gid: tx.gid,
     databases: Object.fromEntries([...keys].map(([key, name]) => [key, tx.database(name)])) as Transaction['databases'],
-    get signal() {
-      return tx.cancellation.signal
-    },
+    [signalKey]: () => tx.cancellation.signal,
     attempt,
     database: (key) => tx.database(nameOf(key)),
     client: (key) => tx.client(nameOf(key)),
@@ -74,7 +87,7 @@ export async function runCallback<T>(
       }
     },
   }
-  const value = await callback(view)
+  const value = await callback(Object.defineProperty(view, 'signal', signalProperty) as View & Transaction)
   hasReturned = true
   if (openSavepoint !== null) await openSavepoint.promise
   return value
