@@ -3,6 +3,7 @@
  * and `prepared-branches.ts` commits and rolls back its prepared branches.
  */
 import type { ReadDatabase, Row } from '../contract.ts'
+import { InFlightMap } from '../../std/collections/in-flight-map.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry, isRetryable } from '../../std/async/retry.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -98,7 +99,7 @@ export class MysqlParticipant implements Participant {
   readonly #prepared: PreparedBranches
   readonly #catalog: TableMetadataCache
   readonly #names: IdentifierQuoter
-  readonly #openBranches = new Set<MysqlBranch>()
+  readonly #openBranches = new InFlightMap<MysqlBranch, true>()
   readonly #hasIdMark = new Map<string, boolean>()
   readonly #quote: (text: string) => string
   readonly #lifetime: Lifetime
@@ -172,7 +173,7 @@ export class MysqlParticipant implements Participant {
     this.#lifetime.throwIfClosed()
     const branch = new MysqlBranch(this.#branchHost(), connection, start)
     // Register the branch before its first statement, so that `close()` also terminates it.
-    this.#openBranches.add(branch)
+    this.#openBranches.set(branch, true)
     try {
       const options = { timeoutMs: statementTimeoutMs, signal, own: true, shape: 'the begin of a branch' }
       if (epochs[0] !== undefined) await markSession(connection, epochs[0].deployment, { timeoutMs: statementTimeoutMs, signal })
@@ -353,7 +354,7 @@ export class MysqlParticipant implements Participant {
 
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
-      for (const branch of this.#openBranches) branch.destroy()
+      for (const branch of this.#openBranches.keys()) branch.destroy()
       this.#openBranches.clear()
       this.#pools.end()
     })
