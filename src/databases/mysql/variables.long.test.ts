@@ -245,6 +245,19 @@ describe.skipIf(missing !== null).each([true, false])(`with a list: %s${skipSuff
       expect([view, await lock(view)]).toEqual([view, 'refused'])
   })
 
+  it('reads the expired description of the programs in only one of several concurrent sessions', async () => {
+    const { transact, sent } = await openShop()
+    const transactAtOnce = () => Promise.all(Array.from({ length: 4 }, () => transact('select 1')))
+    await transactAtOnce()
+    // With a clock that is an hour ahead, any description has expired.
+    const now = performance.now.bind(performance)
+    const clock = vi.spyOn(performance, 'now').mockImplementation(() => now() + 3_600_000)
+    afterTest(() => clock.mockRestore())
+    sent.length = 0
+    await transactAtOnce()
+    expect(sent.filter((sql) => sql.includes('as sees_all'))).toHaveLength(1)
+  })
+
   it('sends no reset after calls that cannot run a program', async () => {
     const { transact, sent } = await openShop()
     await transact('select 1')

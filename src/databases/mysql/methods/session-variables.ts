@@ -335,12 +335,15 @@ export class VariableGuard {
 
   /** Returns false if the session must be replaced. */
   async #prepare(connection: Connection, options: RunOptions): Promise<boolean> {
-    if (this.#programs === null || performance.now() > this.#programs.expiresAt)
+    if (this.#programs === null || performance.now() > this.#programs.expiresAt) {
+      // Unless a check has found the description outdated, the other sessions keep using it during the read.
+      if (this.#programs !== null) this.#programs.expiresAt &&= performance.now() + options.timeoutMs
       this.#programs = await readPrograms(
         async (text) => rowsOf((await connection.run(text, options))[0]),
         this.#isMariadb(),
         this.#readers,
       )
+    }
     const known = sessions.get(connection.state)
     if (known !== undefined) return known.adopt(this.#programs)
     const session = new SessionVariables(connection.state, this.#programs, this.#multiStatements, this.#savedAtStart, this.#readers)
