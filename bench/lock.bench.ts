@@ -1,7 +1,7 @@
 /**
  * Compares Headrace's locks on Redis with lock libraries that poll, and its locks on etcd with direct etcd calls. Run
- * with `npm run bench -- lock`. BENCH_GROUP selects redis, etcd or etcd-user. etcd-user is meant for etcd 3.6, which
- * must come first on PATH.
+ * with `npm run bench -- lock`. BENCH_GROUP selects redis-free, redis-contended, etcd or etcd-user. etcd-user is meant
+ * for etcd 3.6, which must come first on PATH.
  *
  * On Redis, all contenders of a comparison use the same server and run in the same process. Each contender has its own
  * connection.
@@ -64,7 +64,7 @@ function uncontended(callers: number) {
       {
         name: `uncontended, ${callers} at once, relative to redis-semaphore`,
         ratio: ['headrace', 'redis-semaphore'],
-        goal: { atLeast: 0.9 },
+        goal: { atLeast: callers === 1 ? 0.9 : 1 },
       },
       {
         name: `uncontended, ${callers} at once, relative to redlock-universal`,
@@ -173,7 +173,8 @@ const stall = comparison({
 export default bench('lock', {
   libraries: ['redis-semaphore', 'redlock-universal', 'ioredis'],
   comparisons: selectComparisons({
-    'redis': [uncontended(1), uncontended(32), contended(50, 3_000), contended(500, 4_000), stall],
+    'redis-free': [uncontended(1), uncontended(32)],
+    'redis-contended': [contended(50, 3_000), contended(500, 4_000), stall],
     'etcd': [onEtcd(1), onEtcd(32)],
     'etcd-user': onEtcdAsUser(32),
   }),

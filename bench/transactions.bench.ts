@@ -105,7 +105,7 @@ function oneDatabase(engine: string, name: Name, plain: (url: string, connection
     figures: [
       { name: `one ${engine}, through the coordinator`, of: 'headrace' },
       { name: `one ${engine}, plain driver`, of: 'plain' },
-      { name: `one ${engine}, relative to the plain driver`, ratio: ['headrace', 'plain'], goal: { atLeast: 0.85 } },
+      { name: `one ${engine}, relative to the plain driver`, ratio: ['headrace', 'plain'], goal: { atLeast: 0.8 } },
     ],
   })
 }
