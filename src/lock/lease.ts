@@ -33,8 +33,8 @@ export interface Lease extends Fenceable, AsyncDisposable {
 export class MultiKeyLease implements Lease {
   readonly keys: readonly string[]
   readonly token: number
+  readonly tokens: ReadonlyMap<string, number>
   readonly #locks: readonly HeldLock[]
-  #tokens: ReadonlyMap<string, number> | null = null
   #controller: AbortController | null = null
   #lostError: HeadraceError | null = null
   #released: Promise<boolean> | null = null
@@ -42,13 +42,9 @@ export class MultiKeyLease implements Lease {
   constructor(locks: readonly HeldLock[]) {
     this.#locks = locks
     this.keys = locks.map((lock) => lock.key)
+    this.tokens = new Map(locks.map((lock) => [lock.key, lock.token]))
     this.token = (locks[0] as HeldLock).token
     for (const lock of locks) lock.onLost = this.#onLost
-  }
-
-  get tokens(): ReadonlyMap<string, number> {
-    this.#tokens ??= new Map(this.#locks.map((lock) => [lock.key, lock.token]))
-    return this.#tokens
   }
 
   get signal(): AbortSignal {
