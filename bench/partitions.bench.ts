@@ -1,12 +1,14 @@
 /**
  * Measures what two cores can show about partitions: the rate where waiting is the limit, the CPU time for an order,
- * the waits while an owner is killed, and the cost of shared rows. Run with `npm run bench -- partitions`. It needs
- * Linux, PostgreSQL, wrk and a C compiler. BENCH_GROUP, BENCH_CONTENDER and BENCH_SECONDS work as in `distance`.
+ * the waits while an owner is killed, the cost of shared rows, and the memory of an idle node. Run with
+ * `npm run bench -- partitions`. It needs Linux, PostgreSQL, wrk and a C compiler. BENCH_GROUP, BENCH_CONTENDER and
+ * BENCH_SECONDS work as in `distance`.
  */
 import { roundTripMs } from './distance/postgres.ts'
 import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
 import { bench, comparison, type ContenderFactory, type Round } from './harness.ts'
 import { killPartitions, waitsDuring } from './partitions/kill.ts'
+import { idleNode } from './partitions/memory.ts'
 import { type Shop, shopsAt } from './partitions/shop.ts'
 
 const secondsIn = ({ quick }: Round, seconds: number): number => (quick ? 0.2 : secondsPerTurn(seconds))
@@ -108,6 +110,20 @@ const sharedRows = comparison({
   ],
 })
 
+const memory = comparison({
+  unit: 'MiB',
+  rounds: 3,
+  warmUp: false,
+  contenders: { idle: idleNode },
+  figures: [
+    { name: 'resident memory of an idle node with 4 partitions and perform', of: 'idle', goal: { atMost: 700 } },
+    { name: '… its processes', of: 'idle', take: 'processes', unit: 'processes' },
+  ],
+})
+
 requirePrograms()
 
-export default bench('partitions', { libraries: ['pg'], comparisons: selectComparisons({ waiting, cpu, kill, 'shared-rows': sharedRows }) })
+export default bench('partitions', {
+  libraries: ['pg'],
+  comparisons: selectComparisons({ waiting, cpu, kill, 'shared-rows': sharedRows, memory }),
+})
