@@ -29,7 +29,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { databaseOf } from '../sql/database-method-calls.ts'
-import type { MethodCall } from '../sql/method-call.ts'
+import type { MethodCall, SqlCall } from '../sql/method-call.ts'
 import { scopedClient, mysqlMethods } from '../../connections/transaction-scoped-client.ts'
 import { errno, errnoOf } from '../../connections/mysql/errors.ts'
 import { idRequestOf, type InsertCall, markRow } from '../sql/id-reservation.ts'
@@ -37,6 +37,7 @@ import { checksMarks, type GeneratedIds, generatedIdsOf, IdMarks, type IdMarksHo
 import { decisionInsert, markerInsert, xidOf } from './system-tables/statements.ts'
 import { type Connection, type RunOptions, runAll } from '../../connections/mysql/connection.ts'
 import { type Result, rowsOf } from '../../connections/mysql/results.ts'
+import type { TrailingQuery } from './catalog/metadata-check.ts'
 import { awaitsPrepared, listPreparedSql, pollPrepared } from './catalog/prepared-writers.ts'
 import { namesInSql, viewOrRoutineQuery } from './catalog/stored-programs.ts'
 import { isCatalogQuery } from '../sql/table-schema.ts'
@@ -138,6 +139,7 @@ export class MysqlBranch implements Branch {
 
   /** Runs one call of a database method in this branch. */
   runCall(call: MethodCall): Promise<readonly Row[] | number> {
+    if (checksMarks(call)) return this.#checkMarks(call)
     const scope = this.#scope
     if (call.method !== 'sql' || !isCatalogQuery(call.parts)) this.#usedScopes.add(scope)
     const ids = generatedIdsOf(call, this.#connection.state.sqlMode)
@@ -156,6 +158,15 @@ export class MysqlBranch implements Branch {
     if (this.#state === 'open') pipeline.calls.push({ call, scope })
     this.#pipeline = pipeline
     return running
+  }
+
+  /** Runs the query that ends a segment, if possible in the round trip of the segment's last write. */
+  #checkMarks(call: SqlCall): Promise<Row[]> {
+    const query: TrailingQuery = { sql: () => this.#idMarks.checkSql(call) }
+    // The time of the query must not count as the write's wait for a row.
+    if (this.#pipeline !== null && this.#rowWaitMs === null) this.#pipeline.trailing = query
+    const send = (options: RunOptions) => runAll(this.#connection, [query.sql()], false, { ...options, isTraced: false })
+    return this.#enqueue(async (options) => this.#idMarks.check(rowsOf(query.result ?? (await this.#run(options, send))[0])))
   }
 
   get wrote(): boolean {
@@ -411,7 +422,7 @@ export class MysqlBranch implements Branch {
   }
 
   async #send(call: MethodCall, scope: object, ids: GeneratedIds | undefined, options: RunOptions): Promise<readonly Row[] | number> {
-    const runTexts = (texts: readonly string[], given = options) => runAll(this.#connection, texts, this.#host.multiStatements, given)
+    const runTexts = (texts: readonly string[]) => runAll(this.#connection, texts, this.#host.multiStatements, options)
     const request = idRequestOf(call)
     if (request !== undefined) {
       this.#wrote = true
@@ -421,7 +432,6 @@ export class MysqlBranch implements Branch {
       const timeoutMs = this.#rowWaitMs ?? (this.#connection.state.lockWaitS ?? 0) * 1_000
       return pollPrepared(async () => rowsOf((await runTexts([listPreparedSql]))[0]), timeoutMs, this.participant)
     }
-    if (checksMarks(call)) return this.#idMarks.check(call, (texts) => runTexts(texts, { ...options, isTraced: false }))
     if (ids === undefined) return this.#methods.run(call, this.#connection, options, scope)
     const numbered = await this.#idMarks.skipReserved(call as InsertCall, ids, runTexts)
     const result = await this.#methods.run(numbered, this.#connection, options, scope)

@@ -5,6 +5,7 @@
  * locks the table against ALTER TABLE until the transaction ends, so one check per transaction is enough. If the
  * definition has changed, the statement was built for the old table, and the transaction must be rolled back.
  */
+import type { Row } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { type TableMetadataCache, definitionOf, definitionQuery, type TableMetadata, nullIfInaccessible } from './table-metadata.ts'
 import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
@@ -17,9 +18,22 @@ export interface MetadataCheckOptions {
   readonly multiStatements: boolean
 }
 
+/** A query that must run after a call's last statement. That statement is not known in advance, so each round trip ends with the query. */
+export interface TrailingQuery {
+  sql(): string
+  /** Undefined unless the latest round trip has included the query. */
+  result?: Result | undefined
+}
+
+export interface SendOptions extends RunOptions {
+  readonly trailing?: TrailingQuery | undefined
+}
+
 export class MetadataCheck {
   readonly #options: MetadataCheckOptions
   readonly #checked = new Set<TableMetadata>()
+  /** The rows that each `definitionQuery` of a check has returned. The table's lock keeps them current. */
+  readonly lockedDefinitions = new Map<string, Row[]>()
 
   constructor(options: MetadataCheckOptions) {
     this.#options = options
@@ -31,6 +45,7 @@ export class MetadataCheck {
    */
   invalidate(): void {
     this.#checked.clear()
+    this.lockedDefinitions.clear()
   }
 
   isChecked(table: TableMetadata): boolean {
@@ -38,9 +53,13 @@ export class MetadataCheck {
   }
 
   /** Runs statements on a table, in one call if possible. Throws 'sql-conflict' if the table has been altered. */
-  async send(table: TableMetadata, texts: readonly string[], connection: Connection, options: RunOptions): Promise<Result[]> {
+  async send(table: TableMetadata, texts: readonly string[], connection: Connection, options: SendOptions): Promise<Result[]> {
     const isChecked = this.isChecked(table)
-    const all = isChecked ? texts : [...texts, definitionQuery(table.name)]
+    const { trailing } = options
+    if (trailing !== undefined) trailing.result = undefined
+    // In the optimizer trace, a read of information_schema looks like a hidden program.
+    const isTrailed = trailing !== undefined && connection.state.isTraced === false && options.isTraced !== true
+    const all = [...texts, ...(isChecked ? [] : [definitionQuery(table.name)]), ...(isTrailed ? [trailing.sql()] : [])]
     const joinedSql = all.join('; ')
     const calls = this.#options.multiStatements && connection.fits(joinedSql) ? [joinedSql] : all
     const results: Result[] = []
@@ -54,9 +73,12 @@ export class MetadataCheck {
       }
       throw error
     }
+    if (isTrailed) trailing.result = results.pop()
     if (isChecked) return results
-    this.#assertUnchanged(table, results.pop())
+    const definition = results.pop()
+    this.#assertUnchanged(table, definition)
     this.#checked.add(table)
+    this.lockedDefinitions.set(definitionQuery(table.name), rowsOf(definition))
     return results
   }
 

@@ -18,7 +18,7 @@ import { positionsOf } from '../../sql/returning.ts'
 import { isCatalogQuery } from '../../sql/table-schema.ts'
 import { changedColumns, nonKeyColumns, columnsOf, type IdentifierQuoter, unlockedViewError } from '../../sql/validate-sql-input.ts'
 import { keySignatureOf, quoted, quotedTable, type TableMetadata } from '../catalog/table-metadata.ts'
-import { MetadataCheck, type MetadataCheckOptions } from '../catalog/metadata-check.ts'
+import { MetadataCheck, type MetadataCheckOptions, type SendOptions } from '../catalog/metadata-check.ts'
 import { locksRowsOf } from '../catalog/view-locks.ts'
 import type { RunOptions, Connection } from '../../../connections/mysql/connection.ts'
 import { exemptFromSafeUpdates } from '../../../connections/mysql/safe-updates.ts'
@@ -88,7 +88,7 @@ export class DatabaseMethods {
    * Runs a database method. Returns the rows for a read, and the number of changed rows for a write. Calls share user
    * variables if they have the same `scope`.
    */
-  async run(call: MethodCall, connection: Connection, options: RunOptions, scope: object = this): Promise<Row[] | number> {
+  async run(call: MethodCall, connection: Connection, options: SendOptions, scope: object = this): Promise<Row[] | number> {
     const result = await this.#runInScope(call, connection, options, scope)
     await variablesOf(connection).confirmRead(connection, options)
     return result
@@ -231,6 +231,8 @@ class MethodExecution implements StatementSender {
       forgetNumbers(scope)
       return []
     }
+    const definition = isCatalogQuery(parts) ? this.#metadataCheck.lockedDefinitions.get(parts.join('')) : undefined
+    if (definition !== undefined) return definition
     const statement = statementOf(parts, values, this.#options.name, this.#options.quote, this.#connection.state.sqlMode)
     if (statement.changedTable !== null) await this.#options.catalog.getWritable(statement.changedTable, [], this.#connection, this.#run)
     if (!statement.isPlainRead) this.#options.onWrite()

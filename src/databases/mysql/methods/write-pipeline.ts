@@ -6,6 +6,7 @@ import type { Connection, RunOptions } from '../../../connections/mysql/connecti
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
 import type { TableCall } from '../../sql/method-call.ts'
+import type { TrailingQuery } from '../catalog/metadata-check.ts'
 import type { DatabaseMethods } from './database-methods.ts'
 import { clearLastResultsSql } from './last-results.ts'
 import { type Effects, variablesOf } from './session-variables.ts'
@@ -27,6 +28,8 @@ interface ScopedCall {
 
 export class WritePipeline {
   readonly calls: ScopedCall[] = []
+  /** The query that follows the calls. It shares the round trip of the last call, if that call is sent alone. */
+  trailing: TrailingQuery | undefined
   readonly #methods: DatabaseMethods
   readonly #connection: Connection
   #next = 0
@@ -49,7 +52,8 @@ export class WritePipeline {
       const mayPipeline = variablesOf(this.#connection).assigner !== scope
       if (mayPipeline && at >= this.#sent.end && this.calls.length - at >= callsMin) await this.#sendFrom(at, options)
       if (at < this.#sent.end && this.#sent.isApplied) return 0
-      return await this.#methods.run(call, this.#connection, options, scope)
+      const trailing = this.#next === this.calls.length ? this.trailing : undefined
+      return await this.#methods.run(call, this.#connection, { ...options, trailing }, scope)
     } catch (error) {
       this.#failure = error
       throw error

@@ -38,7 +38,8 @@ type RunInBranch = (statements: readonly string[]) => Promise<Result[]>
 export const selectAndCheckMarks = (database: ReadDatabase, sql: string): Promise<Row[]> =>
   database.sql(Object.assign([sql], { raw: [sql], isCatalogQuery: true, checksMarks: true }))
 
-export const checksMarks = (call: MethodCall): call is SqlCall => call.method === 'sql' && 'checksMarks' in call.parts
+export const checksMarks = (call: MethodCall): call is SqlCall & { parts: { checksMarks: true } } =>
+  call.method === 'sql' && 'checksMarks' in call.parts
 
 export interface GeneratedIds extends IdColumn {
   isGenerated(id: unknown): boolean
@@ -106,14 +107,18 @@ export class IdMarks {
     return call
   }
 
-  /** Runs the call of `selectAndCheckMarks`. Throws 'sql-conflict' if a mark exists that an insert has assumed to be missing. */
-  async check(call: SqlCall, run: RunInBranch): Promise<Row[]> {
+  /** Returns the statement for a call of `selectAndCheckMarks`. */
+  checkSql(call: SqlCall): string {
+    const columns = [...this.#assumedMissing.keys()].map(
+      (name, at) => `, exists (select 1 from ${this.#host.layout.epochs} where ${this.#rowSql(name)}) as m${at}`,
+    )
+    return [...call.parts, ...columns].join('')
+  }
+
+  /** Takes the rows of `checkSql`. Throws 'sql-conflict' if a mark exists that an insert has assumed to be missing. */
+  check(rows: Row[]): Row[] {
     const assumed = [...this.#assumedMissing]
     this.#assumedMissing.clear()
-    const columns = assumed.map(
-      ([name], at) => `, exists (select 1 from ${this.#host.layout.epochs} where ${this.#rowSql(name)}) as m${at}`,
-    )
-    const rows = rowsOf((await run([[...call.parts, ...columns].join('')]))[0])
     const found = assumed.filter((_, at) => Number(rows[0]?.[`m${at}`]) === 1)
     for (const [name] of found) this.#host.hasMark.set(name, true)
     if (found[0] === undefined) return rows
