@@ -34,6 +34,14 @@ export interface PartitionEpoch {
   readonly epoch: number
 }
 
+/**
+ * If `mayDefer` is true, a branch may check its epochs in the round trip of its first call, which then fails instead of
+ * `begin`. No call succeeds, and nothing is prepared or committed, before the check has passed.
+ */
+export interface InternalPartitionEpoch extends PartitionEpoch {
+  readonly mayDefer?: boolean | undefined
+}
+
 export interface BranchStart {
   /** The global transaction id. It is never reused, and all branches of one global transaction share it. */
   readonly gid: string

@@ -152,7 +152,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'caught-up@home-and-server': [
     ['home/servers/takeover.js', 'const waitMsMax = 2_000;', 'const waitMsMax = 1;'],
     ['home/servers/takeover.js', 'if (!reasons.has(name))', 'if (true)'],
-    ['home/servers/with-servers.js', 'databases: remote, epochs: [epoch],', 'databases: remote,'],
+    ['home/servers/with-servers.js', 'databases: remote, epochs,', 'databases: remote,'],
   ],
   // Bug: the nodes ignore the cache keys of unfinished batches.
   'fresh/unfinished@home-and-server': [['home/postgres/cluster-statements.js', 'lists.push(...unfinished);', '']],

@@ -102,6 +102,8 @@ export class Connection {
    * pools that allow multiple statements per call.
    */
   pendingBegin: string | null = null
+  /** Statements that follow `pendingBegin`. They precede every call until `check` has accepted their results, and fail it otherwise. */
+  pendingFence: { readonly statements: readonly string[]; check(results: readonly Result[]): void } | null = null
   readonly client: PoolConnection
   readonly state: ConnectionState
   readonly #host: ConnectionHost
@@ -144,13 +146,14 @@ export class Connection {
    * size of most texts does not have to be computed.
    */
   fits(text: string): boolean {
-    const bytesMax = this.state.packetBytesMax - reservedPacketBytes - (this.pendingBegin?.length ?? 0)
+    const pendingBytes = (this.pendingBegin?.length ?? 0) + (this.pendingFence?.statements.join('; ').length ?? 0)
+    const bytesMax = this.state.packetBytesMax - reservedPacketBytes - pendingBytes
     return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
   }
 
   /**
    * Runs one or more statements, and throws a `HeadraceError` on failure. If the text is empty, only
-   * `pendingBegin` is sent, if there is one.
+   * the pending statements are sent.
    */
   async run(text: string, options: RunOptions): Promise<Result[]> {
     const context: ErrorContext = {
@@ -176,8 +179,12 @@ export class Connection {
       if (zone !== this.state.zone) await this.#changeZone(zone, options, context)
       if (options.isTraced !== undefined && options.isTraced !== this.state.isTraced) await this.#switchTrace(options, context)
       if (this.#unconfirmedBegin !== null) await this.#confirmBegin(this.#unconfirmedBegin, options, context)
-      if (pendingBegin === null) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
-      return (await this.#runWithTimeout(text === '' ? pendingBegin : `${pendingBegin}; ${text}`, options, context)).slice(1)
+      const pending = [...(pendingBegin === null ? [] : [pendingBegin]), ...(this.pendingFence?.statements ?? [])]
+      if (pending.length === 0) return text === '' ? [] : await this.#runWithTimeout(text, options, context)
+      const results = await this.#runWithTimeout([...pending, ...(text === '' ? [] : [text])].join('; '), options, context)
+      this.pendingFence?.check(results.slice(0, pending.length))
+      this.pendingFence = null
+      return results.slice(pending.length)
     } catch (error) {
       this.#unconfirmedBegin ??= pendingBegin
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true

@@ -17,7 +17,8 @@
  * - A rollback to an earlier savepoint recovers the branch from a lock wait timeout, but not from a deadlock.
  * - The marker is the last write before XA END.
  * - If the pool allows multiple statements per call, XA START is sent together with the first statement. This is safe
- *   because the server stops at the first statement that fails.
+ *   because the server stops at the first statement that fails. A deferred check of the epochs is sent with them, but never
+ *   with the final statements, because its result comes too late to stop them.
  * - Nothing is sent after the branch has ended. A database method that needs several statements stops before its next
  *   statement.
  * - Database calls are sent one at a time, except in a `WritePipeline`. A prepare or commit waits for calls that were
@@ -190,10 +191,14 @@ export class MysqlBranch implements Branch {
     return this.#client
   }
 
+  #sendPending(): Promise<unknown> {
+    return this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
+  }
+
   /** Wraps the raw client so that its calls wait for XA START. If XA START failed, these calls would otherwise run in autocommit mode. */
   #lendClient(): object {
     variablesOf(this.#connection).enterRaw(this.#scope)
-    const begun = this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
+    const begun = this.#sendPending()
     this.clientReady = begun
     const onResult = (result: unknown): void => {
       if (Array.isArray(result)) this.#connection.recordSettings([result[0] as Result].flat() as Result[])
@@ -341,6 +346,7 @@ export class MysqlBranch implements Branch {
     this.#state = 'ended'
     this.#connection.interrupt()
     await this.#lastCall
+    this.#connection.pendingFence = null
     const xid = xidOf(this.gid, this.participant)
     const options = { timeoutMs: abortTimeoutMs, interruptible: false }
     if (this.#connection.pendingBegin !== null && !this.#connection.lost) {
@@ -374,6 +380,7 @@ export class MysqlBranch implements Branch {
   /** Stops accepting calls, and waits for the earlier calls to finish. Throws if one of them failed. */
   async #beginClosing(): Promise<void> {
     this.#assertOpen()
+    if (this.#connection.pendingFence !== null) this.#sendPending().catch(() => undefined)
     this.#state = 'closing'
     await this.#lastCall
     this.#assertNotEnded()

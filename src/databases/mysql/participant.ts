@@ -11,6 +11,7 @@ import type {
   Branch,
   BranchEnd,
   BranchStart,
+  InternalPartitionEpoch,
   Decision,
   PartitionEpoch,
   Finding,
@@ -46,7 +47,7 @@ import { findOwnerSessions, killSessions, markSession } from './orphaned-session
 import type { SnapshotSource } from '../snapshot-contract.ts'
 import { MysqlSnapshot } from './query-snapshot.ts'
 import { PreparedBranches } from './prepared-branches.ts'
-import { rowsOf } from '../../connections/mysql/results.ts'
+import { type Result, rowsOf } from '../../connections/mysql/results.ts'
 import { auxiliaryLockWaitS, Pools, type PoolsOptions } from './pools.ts'
 import { TableMetadataCache } from './catalog/table-metadata.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
@@ -180,8 +181,11 @@ export class MysqlParticipant implements Participant {
       connection.pendingBegin = `xa start ${xidOf(gid, this.name)}`
       if (!this.#options.multiStatements) await connection.run('', options)
       if (epochs.length > 0) {
-        const results = await runAll(connection, this.#epochStatements(epochs), this.#options.multiStatements, options)
-        checkEpochs(epochs, rowsOf(results.at(-1)), this.name)
+        const statements = this.#epochStatements(epochs)
+        const check = (results: readonly Result[]): void => checkEpochs(epochs, rowsOf(results.at(-1)), this.name)
+        const mayDefer = this.#options.multiStatements && epochs.every((each: InternalPartitionEpoch) => each.mayDefer === true)
+        if (mayDefer) connection.pendingFence = { statements, check }
+        else check(await runAll(connection, statements, this.#options.multiStatements, options))
       }
       this.#lifetime.throwIfClosed()
     } catch (error) {

@@ -8,7 +8,7 @@
  *   shared home from getting a new owner either.
  * - If a database loses committed batches, the loss is logged (lost-batch-detector.ts).
  */
-import type { PartitionEpoch, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
+import type { InternalPartitionEpoch, PartitionEpoch, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
@@ -248,7 +248,9 @@ function addTwoPhaseCommit(
       )
       if (remote.length === 0) return inner
       try {
-        const global = await coordinator.begin({ databases: remote, epochs: [epoch], lockTimeoutMs: rowWaitMs })
+        // A failure does not show whether the check of the epoch or the call has caused it. The next attempt defers nothing.
+        const epochs: InternalPartitionEpoch[] = [{ ...epoch, mayDefer }]
+        const global = await coordinator.begin({ databases: remote, epochs, lockTimeoutMs: rowWaitMs })
         return new TwoPhaseBatch(inner, global, participants, {
           notesOf: (decision, batch) => decision.participants.flatMap((name) => lossDetectors.get(name)?.noteOf(decision, batch) ?? []),
           trackPhase2(receipt) {

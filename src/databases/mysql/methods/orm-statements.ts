@@ -33,7 +33,7 @@ export async function runForOrm(
     })
   try {
     // Send a pending XA START on its own, so that the ORM receives only the result of its statement.
-    if (connection.pendingBegin !== null) await connection.run('', options)
+    if ((connection.pendingBegin ?? connection.pendingFence) !== null) await connection.run('', options)
     await connection.run(statement.text, { ...options, send, inOriginalZone: true })
   } catch (error) {
     if (!recoverInSavepoint(orm, error)) throw error

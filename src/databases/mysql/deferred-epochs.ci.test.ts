@@ -1,0 +1,53 @@
+/** Tests a branch whose check of the epochs shares the round trip of its first call. */
+import { describe, expect, it } from 'vitest'
+import { skipSuffix } from '../../../test/crash/disk.ts'
+import { afterTest, codeOf } from '../../../test/support/apps.ts'
+import { openDatabase } from '../../../test/support/tables.ts'
+import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import type { InternalPartitionEpoch, ParticipantHandle } from '../participant-contract.ts'
+import { newGid } from '../test-support/engines.ts'
+
+const missing = serverMissing('mariadb')
+
+async function open() {
+  const { handle, runExternal } = await openDatabase('mariadb', 'create table item (id int primary key)')
+  const participant = await (handle as unknown as ParticipantHandle).connect()
+  afterTest(() => participant.close())
+  const deployment = newGid()
+  await participant.raiseEpochs([{ deployment, partition: 0, epoch: 2 }])
+  const begin = (epoch: number) => {
+    const epochs: InternalPartitionEpoch[] = [{ deployment, partition: 0, epoch, mayDefer: true }]
+    return participant.begin({ gid: newGid(), epochs, statementTimeoutMs: 20_000, lockTimeoutMs: 0 })
+  }
+  return { begin, runExternal }
+}
+
+describe.skipIf(missing !== null)(`a deferred check of the epochs${skipSuffix(missing)}`, { timeout: 60_000 }, () => {
+  it('fails every call of an outdated owner, and its commit', async () => {
+    const { begin, runExternal } = await open()
+    const branch = await begin(1)
+    for (const id of [1, 2]) expect(await codeOf(branch.database.sql`insert into item values (${id})`)).toBe('epoch-outdated')
+    expect(await codeOf(branch.commit())).toBe('epoch-outdated')
+    await branch.abort()
+    expect(await runExternal('select * from item')).toEqual([])
+  })
+
+  it.each(['prepare', 'commit'] as const)('refuses the %s of an outdated owner that has made no call', async (end) => {
+    const { begin, runExternal } = await open()
+    const branch = await begin(1)
+    expect(await codeOf(branch[end]())).toBe('epoch-outdated')
+    await branch.abort()
+    await runExternal('set session transaction isolation level read uncommitted')
+    expect(await runExternal('select gid from headrace_branch')).toEqual([])
+  })
+
+  it('keeps the epoch locked from the first call until the branch ends', async () => {
+    const { begin, runExternal } = await open()
+    const [first, blocked] = [await begin(2), await begin(3)]
+    await first.database.insertMany('item', [{ id: 1 }])
+    expect(await codeOf(blocked.database.insertMany('item', [{ id: 2 }]))).toBe('row-locked')
+    await blocked.abort()
+    await first.commit()
+    expect(await runExternal('select * from item')).toEqual([{ id: 1 }])
+  })
+})
