@@ -93,7 +93,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     launch === undefined
       ? await openNode({ ...options, onLayoutChange, startPartition: (each) => startProcess(each, config, log, stopDeadline) })
       : await openPartition({ ...options, allPartitions: linkToAgent(launch.agent, ownMetrics) }, launch, paths.partition)
-  if (launch !== undefined || (await owner.describe()).layout === undefined) performers.warmUp()
+  if (launch === undefined && (await owner.describe()).layout === undefined) performers.keepWarm()
   if (address !== null) await owner.operations.reached(...address)
   watch.tick()
   const server = await LinkServer.open(owner, { at: { path: paths.owner }, ...links })

@@ -6,12 +6,16 @@
  * failed. Each command then repeats its calls one at a time in a process of its own, while new calls go to a new shared
  * process. A call that times out while the event loop of the shared process was blocked is repeated in the same way. A
  * call loses an attempt for the end of a process only if no other call has ever run in that process.
+ *
+ * A node may run many partitions, and each process costs as much memory as an owner. So the shared process of a partition
+ * starts with the first call, and stops when no call has needed it for a while.
  */
 import type { Definition } from '../app/definition.ts'
 import { performLimitsOf } from '../app/perform.ts'
 import type { PerformCall, PerformEnd, PerformHost, PerformRunner } from '../link/perform-contract.ts'
 import { backoffMs, pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
+import { Lifetime } from '../std/async/lifetime.ts'
 import { Semaphore } from '../std/async/semaphore.ts'
 import { publish } from '../std/diagnostics.ts'
 import type { LaunchConfig } from './launch-config.ts'
@@ -24,6 +28,8 @@ const aloneSlackMs = 1_000
 /** The bounds of the delay before a process that could not load the app is started again, in milliseconds. */
 const restartBaseMs = 200
 const restartMaxMs = 5_000
+/** How long the shared process outlives the last call, unless it is kept warm, in milliseconds. */
+export const idleMsMax = 20_000
 
 /** The name of the process that all commands share. Any other process has the name of its command. */
 const shared = ''
@@ -51,18 +57,35 @@ export class Performers {
   readonly #isolations = new Map<string, Isolation>()
   /** The signal of the current term as the owner. A node can be the owner several times. */
   #term: AbortSignal | null = null
+  readonly #lifetime = new Lifetime()
+  #isKeptWarm = false
+  /** Includes the calls that wait for a process or for their turn. */
+  #callCount = 0
+  #cancelIdleStop: (() => void) | null = null
 
   constructor(definition: Definition, config: LaunchConfig) {
     this.#definition = definition
     this.#config = config
   }
 
-  /** Starts the shared process, so that the first call does not wait for the app to load. */
-  warmUp(): void {
+  /** Starts the shared process and keeps it while it is idle, so that no call waits for the app to load. */
+  keepWarm(): void {
+    this.#isKeptWarm = true
     if ([...this.#definition.commands.values()].some(({ perform }) => perform !== undefined)) this.#processOf(shared)
   }
 
   readonly run: PerformRunner = async (call, host) => {
+    this.#callCount += 1
+    this.#cancelIdleStop?.()
+    try {
+      return await this.#run(call, host)
+    } finally {
+      if (--this.#callCount === 0 && !this.#isKeptWarm)
+        this.#cancelIdleStop = this.#lifetime.after(idleMsMax, 'idle', () => this.#processes.get(shared)?.stop())
+    }
+  }
+
+  async #run(call: PerformCall, host: PerformHost): Promise<PerformEnd> {
     if (this.#term !== host.signal) {
       this.#term = host.signal
       // The next owner repeats the running calls, so they must not go on here.

@@ -1,11 +1,14 @@
 /** Tests the process in which `headrace start` calls `perform`. Every call in `jobs.mjs` has one attempt only. */
 import { describe, expect, test } from 'vitest'
 import { deferred } from '../../src/std/async/deferred.ts'
+import { skipSuffix } from '../crash/disk.ts'
+import { partsOf } from '../process/processes.ts'
 import { afterTest } from '../support/apps.ts'
 import { poll } from '../support/concurrent.ts'
 import { appliedJobs, deadLettersOf, isRunning, type Job, ownersOf, performersOf, sendJobs } from './nodes.ts'
-import { World } from './world.ts'
+import { layoutMissing, World } from './world.ts'
 
+const missing = layoutMissing('PostgreSQL')
 const call = (name: string): Job => ({ command: 'job.call', name })
 const never = (): Promise<never> => deferred<never>().promise
 
@@ -16,6 +19,18 @@ describe('under headrace start', () => {
     await sendJobs(node, call('a'))
     await poll(() => appliedJobs(world)).toEqual(['a'])
     expect(world.calls).toMatchObject([{ pid: performersOf(node)[0], queried: 1 }])
+  })
+
+  test.skipIf(missing !== null)(`a partition starts its performer only for a call${skipSuffix(missing)}`, async () => {
+    const world = await World.create('jobs', 'PostgreSQL', { PARTITIONS: '2' })
+    const node = await world.startNode()
+    const partitions = () => ownersOf(node).flatMap((agent) => partsOf(agent, 'owner'))
+    const performers = () => partitions().flatMap((owner) => partsOf(owner, 'performer'))
+    await sendJobs(node, { command: 'job.note', name: 'note' })
+    expect(performers()).toEqual([])
+    await sendJobs(node, call('a'))
+    await poll(() => world.calls).toHaveLength(1)
+    expect(performers()).toEqual([world.calls[0]?.pid])
   })
 
   /** Only a fault that must run into the timeout uses the command with the short timeout. */
