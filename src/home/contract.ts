@@ -252,6 +252,8 @@ export interface Batch {
    * any error, including a storage error.
    */
   readonly failure: unknown
+  /** True if the batch was begun behind a commit that has returned an error. The batch can then only be aborted. */
+  readonly isAbandoned?: boolean
   /**
    * Returns true if a database call is in flight and its server does not respond to a probe within `ms` milliseconds.
    * Also true if the call is queued behind a savepoint that has had no response. A home that uses only SQLite files has
@@ -465,6 +467,12 @@ export interface Home {
    * statement.
    */
   begin(databases: readonly string[], ids: readonly string[], mayDefer?: boolean): Promise<Batch>
+  /**
+   * Like `begin` with `mayDefer`, while the previous batch waits for the response to its commit. The new batch's statements follow
+   * that commit on its connection, and no other write comes between the two. The new batch may commit only after the previous one
+   * has. Returns null if no such commit is in flight, or if another write is waiting.
+   */
+  beginBehindCommit?: ((ids: readonly string[]) => Promise<Batch> | null) | undefined
 
   /**
    * Returns the stored outcomes for the given ids. Home may recognize new ids from memory alone, so a result does not

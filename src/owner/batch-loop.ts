@@ -7,7 +7,8 @@
  *            memory, are written to home, in order and in appends of bounded size.
  *   read     Commands that are stored only in home are read back into memory, in order.
  *   apply    The waiting commands are applied as one batch (batch/apply.ts). After the
- *            commit, stale cached results are dropped, and then the outcomes are sent.
+ *            commit, stale cached results are dropped, and then the outcomes are sent. If
+ *            no other step has work, the next batch begins during the commit (batch/head-start.ts).
  *   parked   Parked commands whose keys are due for a retry run in a separate batch.
  *   rest     Command log positions and changes to follow-ups that no batch has committed
  *            are committed separately.
@@ -28,6 +29,7 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { type ApplyContext, applyCommands, type BatchOrigin } from './batch/apply.ts'
 import { applyBatch, type BatchResult, outcomesAwaitingVisibility } from './batch/batch.ts'
+import { HeadStart } from './batch/head-start.ts'
 import { BatchHeartbeat } from './batch/heartbeat.ts'
 import type { PendingReply } from './backlog/waiting-callers.ts'
 import type { Command } from './command.ts'
@@ -61,6 +63,8 @@ const handoverWaitMsMax = 1_000
 /** A hold ends after this long unless it is repeated, so that it cannot hide an outage of home. In milliseconds. */
 const holdMs = 2_000
 const holdPollMs = 20
+/** Batches with head starts keep one connection, and lock a hot row again at once. They pause for others after so many milliseconds. */
+const overlapMsMax = 100
 
 export interface LoopDependencies {
   readonly definition: Definition
@@ -94,6 +98,9 @@ export class Loop {
   #heldUntil: number | null = null
   /** The number of suspects in the current batch that no part of that batch has committed yet. */
   #suspectsLeft = 0
+  readonly #headStart = new HeadStart()
+  /** The time until which a batch may get a head start, on the monotonic clock. */
+  #overlapUntil = 0
 
   constructor(dependencies: LoopDependencies) {
     this.#dependencies = dependencies
@@ -122,6 +129,9 @@ export class Loop {
       retriesExhaustedAt: new Map(),
       stopped: this.#lifetime.signal,
       batchLock: new Semaphore(1),
+      headStart: this.#headStart,
+      // In the next turn of the event loop, the commit has been sent, and the commands that arrived meanwhile have been read.
+      onPlainCommit: (commands) => home.beginBehindCommit !== undefined && setImmediate(() => this.#beginHeadStart(commands)),
       committed: (result, ms) => (this.#suspectsLeft === 0 ? this.#committed(result, ms) : this.#committedSuspects(result, ms)),
     }
     detach(this.#lifetime.track(this.#run()))
@@ -148,6 +158,7 @@ export class Loop {
     const { batchLock } = this.#context
     await batchLock.acquire()
     try {
+      await this.#headStart.finish()
       return await change()
     } finally {
       batchLock.release()
@@ -178,7 +189,10 @@ export class Loop {
         if (followUps.hasWork()) await this.#withFollowUps('read', () => followUps.admit())
         await this.#persistCommands()
         await this.#readBack()
-        await this.#apply(backlog.takeBatch(), 'memory')
+        this.#overlapUntil = performance.now() + overlapMsMax
+        do await this.#apply(backlog.takeBatch(this.#headStart.size), 'memory')
+        while (this.#headStart.size !== undefined)
+        this.#overlapUntil = 0
         await this.#applyParked()
         if (queues.log !== null) await this.#persistPositions(queues.log)
         if (followUps.endIteration()) await this.#withFollowUps('begin', () => followUps.flush())
@@ -197,6 +211,7 @@ export class Loop {
       if (this.#lifetime.isClosed && (isOutage(error) || isClosed(error))) return
       fail(HeadraceError.is(error) ? error : new HeadraceError('internal', `The owner stopped: ${errorMessage(error)}`, { cause: error }))
     } finally {
+      await this.#headStart.finish()
       running.end()
       this.#dependencies.stalls.workEnded()
     }
@@ -307,7 +322,6 @@ export class Loop {
           keyBlocked: [],
           toPostpone: [],
           failed: [],
-          snapshots: new Map(),
           beforeHandlers: () => undefined,
         })
         followUps?.committed()
@@ -336,7 +350,7 @@ export class Loop {
 
   async #apply(commands: readonly Command[], origin: BatchOrigin): Promise<void> {
     const { definition, backlog, drainBulkQueues } = this.#dependencies
-    if (commands.length === 0) return
+    if (commands.length === 0) return void (await this.#headStart.finish())
     this.#dependencies.stalls.workStarted('begin', commands.length)
     this.#heartbeats.begins(commands, definition.options.handlerTimeoutMs)
     try {
@@ -346,6 +360,13 @@ export class Loop {
       this.#heartbeats.ended()
     }
     drainBulkQueues()
+  }
+
+  #beginHeadStart(committing: readonly Command[]): void {
+    const { backlog, followUps } = this.#dependencies
+    const mustPause = performance.now() > this.#overlapUntil || this.#isHeld || this.#lifetime.isClosed
+    if (mustPause || this.#context.batchLock.waiting > 0 || followUps.hasWork()) return
+    this.#headStart.begin(this.#context, backlog, this.#heartbeats, committing)
   }
 
   /** A commit clears the size of the group in home, so the size is recorded again for the rest of a group that was split. */
@@ -394,7 +415,7 @@ export class Loop {
       home,
       backlog: { callers, admission },
     } = this.#dependencies
-    if (!home.shared || admission.ready + admission.inRoom === 0) return callers.sendReplies(replies)
+    if (!home.shared || this.#headStart.size !== undefined || admission.ready + admission.inRoom === 0) return callers.sendReplies(replies)
     // Wait for two event loop turns. The next batch is formed in the first turn, and has been sent to the server in the second.
     setImmediate(() => setImmediate(() => callers.sendReplies(replies)))
   }

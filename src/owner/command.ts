@@ -7,6 +7,7 @@ import { databasesIn } from '../app/table.ts'
 import type { Entry } from '../home/contract.ts'
 import type { Caller, CommandMessage, Taken } from '../link/contract.ts'
 import type { AcceptedCommand, ValidatedInput } from './admission/validate.ts'
+import type { InputSnapshot } from './batch/input-snapshots.ts'
 import { OutcomeWaiter } from './backlog/waiting-callers.ts'
 
 export interface Command {
@@ -31,6 +32,8 @@ export interface Command {
    * looked up by the command's id.
    */
   readonly caller: Caller | null
+  /** The input as it was before a handler first received it. It belongs to the code that applies commands. */
+  snapshot?: InputSnapshot | undefined
 }
 
 /**
@@ -59,6 +62,7 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
   stage: Stage
   inHome: boolean
   parked = false
+  snapshot: InputSnapshot | undefined = undefined
   /**
    * True if the command was delivered by the command queue in front of the app. That queue retains the command until
    * the command's caller has received a response.

@@ -31,6 +31,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Bug: a table command keeps its result although an earlier command of the batch has changed a row that the table command read.
   'all-or-none/validation': [['owner/tables/speculative-handler-run.js', '!isSameResult(this.#cache.peek(lookup), found)', 'false']],
+  // Bug: a batch that begins behind the previous commit does not look up its ids.
+  'once/head-start': [['home/postgres/home.js', 'this.begin([], ids, true, previous)', 'this.begin([], [], true, previous)']],
   // Bug: the result that is stored in home differs from the result that the caller receives.
   'same-answer': [
     [

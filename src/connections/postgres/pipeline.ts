@@ -30,7 +30,7 @@ export interface PipelineStatement {
   readonly values: readonly (string | Buffer | null)[]
   /** True if the connection may cache this statement as a prepared statement. False if the SQL text contains literal values. */
   readonly cacheable: boolean
-  /** True if the statement may return rows. With 'text', each row is an array of unparsed values. */
+  /** True if the caller wants the rows that the statement may return. With 'text', each row is an array of unparsed values. */
   readonly rows: boolean | 'text'
   /**
    * A token for the locks that the transaction holds: it stays the same object until the transaction releases a lock.
@@ -153,8 +153,9 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
     }
 
     override handleDataRow(message: DataRow): void {
-      if (this.#parts[this.completed]?.rows === 'text') this._result.addRow(message.fields)
-      else super.handleDataRow(message)
+      const wanted = this.#parts[this.completed]?.rows
+      if (wanted === 'text') this._result.addRow(message.fields)
+      else if (wanted !== false) super.handleDataRow(message)
     }
 
     override handleCommandComplete(message: unknown, wire: Wire): void {

@@ -214,6 +214,8 @@ export class MysqlBranch implements Branch {
   }
 
   waitForRows(ms: number): Promise<void> {
+    // The connection takes a setting for its own only if the text begins with SET.
+    if (this.#connection.pendingFence !== null) this.#sendPending().catch(() => undefined)
     return this.#enqueue(async (options) => {
       const { state } = this.#connection
       this.#rowWaitMs = ms < rowWaitMsMin ? null : ms

@@ -16,6 +16,7 @@
  */
 import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
@@ -63,6 +64,7 @@ import {
 import type { Connections } from './connections.ts'
 import { PipelinedCalls } from './pipelined-calls.ts'
 import { columnsOfCall, isLockingRead, type DatabaseMethods } from './methods/database-methods.ts'
+import { isVersionCheck } from './methods/raw-sql.ts'
 import type { Statement } from './methods/statement.ts'
 
 /** How long ROLLBACK may take, in milliseconds. After that time the connection is closed, which also rolls the transaction back. */
@@ -148,7 +150,14 @@ export class PostgresBranch implements Branch {
   /** Resolves when the server has reported the role and the search path after the last statement that may have changed them. */
   #resolving: Promise<void> | null = null
 
+  readonly #context: BranchContext
+  /** The branch that has taken over the connection while this branch's COMMIT was in flight. */
+  #successor: PostgresBranch | null = null
+  /** Resolves when the branch that this branch succeeds has committed or rolled back. */
+  #predecessorEnded: Deferred<void> | null = null
+
   private constructor(context: BranchContext) {
+    this.#context = context
     const { name, connection, catalog, methods, start, isolation, idleTimeoutMs, setsSessionTimeouts, isShared, beforePrepare } = context
     this.participant = name
     this.gid = start.gid
@@ -221,6 +230,24 @@ export class PostgresBranch implements Branch {
       await branch.abort()
       throw reason
     }
+  }
+
+  /** A proxy may give the connection's next transaction to another session, and the app may have changed a shared session. */
+  get acceptsSuccessor(): boolean {
+    const { pipelined, serverInfo, wasExposed } = this.#connection
+    const isPlain = pipelined && !serverInfo.proxied && !wasExposed && !this.#context.isShared
+    return isPlain && this.#state === 'ending' && this.#successor === null
+  }
+
+  /** Begins a branch with the same options, whose statements follow this branch's COMMIT. It is aborted if that COMMIT fails. */
+  beginSuccessor(): PostgresBranch {
+    this.#successor = new PostgresBranch(this.#context)
+    this.#successor.#predecessorEnded = deferred()
+    return this.#successor
+  }
+
+  get isAborted(): boolean {
+    return this.#state === 'aborted'
   }
 
   get client(): unknown {
@@ -457,12 +484,16 @@ export class PostgresBranch implements Branch {
           `PostgreSQL '${this.participant}' answered ${action.toUpperCase()} with ${command}, so nothing was stored.`,
         )
       this.#state = end
-      connection.release()
+      if (this.#successor === null) connection.release()
       pipelined?.resolve(results.slice(opening.length))
       return results.slice(preamble.length)
     } catch (error) {
       const isSent = this.#state === 'ending'
       this.#state = 'aborted'
+      if (this.#successor !== null) {
+        this.#successor.#state = 'aborted'
+        await connection.settled()
+      }
       const isRolledBack = await this.#rollBackOnce()
       this.#triggers.recordFailure(error, guards)
       if (!isRolledBack && isSent && action === 'commit') throw lostInCommit(this.participant, error)
@@ -471,6 +502,7 @@ export class PostgresBranch implements Branch {
     } finally {
       // After a failure, the pipelined calls get no rows. The result of the commit shows that they took no effect.
       pipelined?.resolve([])
+      if (this.#successor !== null) this.#successor.#predecessorEnded?.resolve()
     }
   }
 
@@ -510,6 +542,8 @@ export class PostgresBranch implements Branch {
   async #rollBack(): Promise<boolean> {
     this.#signal?.removeEventListener('abort', this.#onAbort)
     const connection = this.#connection
+    // A cancel request could hit the predecessor's COMMIT.
+    if (this.#predecessorEnded !== null) await this.#predecessorEnded.promise
     if (connection.pending > 0) {
       connection.cancel()
       await connection.settled()
@@ -575,7 +609,7 @@ export class PostgresBranch implements Branch {
   #runSql(call: SqlCall): Promise<Row[] | number> {
     const { orm } = call
     return this.#send(
-      !isPlainRead(call.parts) && !(isCatalogQuery(call.parts) && isPreparedWait(call.parts[0] ?? '')),
+      isVersionCheck(call) || (!isPlainRead(call.parts) && !(isCatalogQuery(call.parts) && isPreparedWait(call.parts[0] ?? ''))),
       async () => {
         const statement = this.#methods.sql(call)
         if (orm?.savepoint === 'rollback') this.#lockToken = {}

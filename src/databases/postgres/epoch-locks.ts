@@ -20,7 +20,7 @@ export const holdEpochLock = (lock: number, epoch: number): PipelineStatement =>
   text: 'select pg_advisory_xact_lock_shared($1::int, $2::int)',
   values: lockValues(lock, epoch),
   cacheable: true,
-  rows: true,
+  rows: false,
 })
 
 /**

@@ -42,6 +42,10 @@ export class PostgresBatch implements DecidingBatch {
     this.#database = this.#failures.watch(dependencies.branch.database, dependencies.participant)
   }
 
+  get isAbandoned(): boolean {
+    return this.#dependencies.branch.isAborted
+  }
+
   get failure(): unknown {
     return this.#failures.first
   }

@@ -135,7 +135,7 @@ export class PostgresHome implements DecidingHome {
   readonly #unfinished: UnfinishedBatches
   readonly #runQuery: RunQuery = (parts) => this.#read(...parts)
   readonly #runLookup: RunQuery = (parts) => this.#lookup(...parts)
-  #batch: DecidingBatch | null = null
+  #batch: { readonly batch: DecidingBatch; readonly branch: PostgresBranch } | null = null
 
   constructor({ participant, identity, lock, writer, interrupted, lastAttempted, unfinished, sealed }: StartState, options: HomeOptions) {
     const { app, databases, outcomeRetentionMs: retentionMs, statementTimeoutMs } = options
@@ -276,17 +276,24 @@ export class PostgresHome implements DecidingHome {
     })
   }
 
-  async begin(_databases: readonly string[], ids: readonly string[], mayDefer = false): Promise<DecidingBatch> {
+  beginBehindCommit(ids: readonly string[]): Promise<DecidingBatch> | null {
+    const previous = this.#batch?.branch
+    return previous?.acceptsSuccessor === true && this.#writeLock.waiting === 0 ? this.begin([], ids, true, previous) : null
+  }
+
+  async begin(_databases: readonly string[], ids: readonly string[], mayDefer = false, previous?: PostgresBranch): Promise<DecidingBatch> {
     this.#lifetime.throwIfClosed()
-    await this.#writeLock.acquire()
+    const locked = this.#writeLock.acquire()
+    const unlock = (): void => detach(locked.then(() => this.#writeLock.release()))
+    if (previous === undefined) await locked
     let branch: PostgresBranch | null = null
     try {
       this.#writer.throwIfFailed()
-      branch = await this.#writer.begin(rowWaitMs)
+      branch = previous?.beginSuccessor() ?? (await this.#writer.begin(rowWaitMs))
       const ownBranch = branch
       const known = await this.#readKnownIds(branch, ids, mayDefer)
       this.#lifetime.throwIfClosed()
-      this.#batch = new PostgresBatch({
+      const batch = new PostgresBatch({
         participant: this.#participant,
         names: this.#names,
         branch,
@@ -307,14 +314,15 @@ export class PostgresHome implements DecidingHome {
           return { version: this.#writer.row.batch, visible: null }
         },
         ended: () => {
-          this.#batch = null
-          this.#writeLock.release()
+          if (this.#batch?.branch === ownBranch) this.#batch = null
+          unlock()
         },
       })
-      return this.#batch
+      this.#batch = { batch, branch }
+      return batch
     } catch (error) {
       await branch?.abort()
-      this.#writeLock.release()
+      unlock()
       throw lockAsBusy(error)
     }
   }
@@ -525,7 +533,7 @@ export class PostgresHome implements DecidingHome {
   }
 
   async #leave(successor: string | undefined): Promise<void> {
-    await this.#batch?.abort()
+    await this.#batch?.batch.abort()
     // The commit that releases home waits for any write that is in progress, because the callers of that write must receive its result.
     await this.#commit(async (changes) => {
       if (successor !== undefined) changes.add(sql.setSuccessor(successor))

@@ -34,7 +34,7 @@ export const uncachedQuery = (text: string, ...values: readonly Value[]): Pipeli
   ...query(text, ...values),
   cacheable: false,
 })
-export const list = (values: Iterable<SqlValue>): string => arrayOf(values, 'headrace')
+export const list = (values: readonly SqlValue[]): string => arrayOf(values, 'headrace')
 export const listOf = <T>(items: readonly T[], value: (item: T) => SqlValue): string => list(items.map(value))
 
 // The single row that records the owner of home. Frequent statements select the row by its key, `one`, to avoid a table scan.
@@ -59,7 +59,7 @@ export interface HomeRow {
  * commit.
  */
 export function advanceHome({ owner, epoch, batch }: HomeRow, { position, openMs, rotation, tried, closed }: HomeRow): PipelineStatement {
-  return query(
+  return write(
     `with held as (
   update headrace.headrace_home set batch = batch + 1, position = $4, open_ms = $5, turns = $6, tried = $7, closed = $8
   where one and owner = $1 and epoch = $2 and batch = $3 returning 1

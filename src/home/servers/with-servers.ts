@@ -232,6 +232,8 @@ function addTwoPhaseCommit(
   }
   return Object.assign(home, {
     servers: [...monitors.values()],
+    // A head start has only home's transaction.
+    beginBehindCommit: undefined,
     async checkCapacity(): Promise<void> {
       await Promise.all([checkCapacity?.(), ...[...participants.values()].map(async (participant) => participant.checkRoom?.())])
     },

@@ -377,21 +377,34 @@ export class Backlog {
     this.#wake = null
   }
 
-  /** Removes and returns the next commands in order, up to the limits of a batch. Returns at least one command if any is ready. */
-  takeBatch(): Command[] {
-    const { batchCommandsMax, batchBytesMax } = this.#limits
-    const taken: CommandState[] = []
+  /** True if no command needs anything but its batch. */
+  get hasOnlyReady(): boolean {
+    return this.#toPersist.length + this.#room.size === 0 && !this.hasMore
+  }
+
+  /** Returns the next commands in order, up to the limits of a batch. Returns at least one command if any is ready. */
+  nextBatch(commandsMax = this.#limits.batchCommandsMax): Command[] {
+    const next: Command[] = []
     let bytes = 0
-    for (let next = this.#ready.peek(); next !== undefined; next = this.#ready.peek()) {
-      const size = next.entry.input.length
-      const isFull = taken.length > 0 && (taken.length === batchCommandsMax || bytes + size > batchBytesMax)
-      if (next.entry.position > this.#firstSuspectPosition || (isFull && next.stage === 'ready')) break
+    for (let index = 0; index < this.#ready.length && next.length < commandsMax; index++) {
+      const command = this.#ready.peek(index) as CommandState
+      if (command.entry.position > this.#firstSuspectPosition) break
+      if (command.stage !== 'ready') continue
+      bytes += command.entry.input.length
+      if (next.length > 0 && bytes > this.#limits.batchBytesMax) break
+      next.push(command)
+    }
+    return next
+  }
+
+  /** Removes and returns the commands of `nextBatch`. Also removes the finished commands around them. */
+  takeBatch(commandsMax?: number): Command[] {
+    const taken = this.nextBatch(commandsMax) as CommandState[]
+    for (const command of taken) command.stage = 'batch'
+    for (let next = this.#ready.peek(); next !== undefined && next.stage !== 'ready'; next = this.#ready.peek()) {
+      if (next.entry.position > this.#firstSuspectPosition) break
       this.#ready.shift()
-      if (!next.inHome) this.admission.adjustReady(-1, size)
-      if (next.stage !== 'ready') continue
-      bytes += size
-      next.stage = 'batch'
-      taken.push(next)
+      if (!next.inHome) this.admission.adjustReady(-1, next.entry.input.length)
     }
     this.#batch = taken
     return taken

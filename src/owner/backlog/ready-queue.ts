@@ -49,8 +49,8 @@ export class ReadyQueue {
     return this.peek()?.entry.position ?? this.#lastPosition + 1
   }
 
-  peek(): CommandState | undefined {
-    return this.#commands.peek()
+  peek(index = 0): CommandState | undefined {
+    return this.#commands.at(index)
   }
 
   push(command: CommandState): void {

@@ -41,15 +41,17 @@ import {
 import { Outage, type OutageContext } from '../failures/outage.ts'
 import { decideUnapplicable } from '../follow-ups/entry.ts'
 import { reportRetry } from '../diagnostics.ts'
+import type { HeadStart } from './head-start.ts'
 import { isBatchedWithTables } from './split-into-segments.ts'
 import { UnattributedRejection } from './unhandled-rejections.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import { CommandsFailed, type Failure } from './commands-failed.ts'
-import { HandlerFailed, type BatchInputs, SegmentSplit } from './attempt-state.ts'
+import { HandlerFailed, SegmentSplit } from './attempt-state.ts'
 
 export type ApplyContext = BatchContext &
   OutageContext & {
     readonly backlog: Pick<Backlog, 'isBlocked'>
+    readonly headStart: Pick<HeadStart, 'size' | 'finish'>
     /** Called when a batch, or one part of a split batch, has committed. Resolves when the next part may begin. */
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
@@ -71,7 +73,6 @@ interface SharedBatchState {
    * against their retries.
    */
   readonly toPostpone: Set<Command>
-  readonly snapshots: BatchInputs['snapshots']
   /**
    * If true, BEGIN and the batch's last writes may be pipelined with other statements. It becomes false once an attempt
    * of the batch has failed. Later attempts wait for each step, so that an error is reported by the step that caused
@@ -97,7 +98,6 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
     mustWait,
     blocked,
     toPostpone: new Set(),
-    snapshots: new Map(),
     mayDefer: true,
   }
   await applyPart(shared, withoutFailed(commands, doomed), doomed, new Outage(context))
@@ -110,7 +110,7 @@ async function applyPart(
   outage: Outage,
 ): Promise<void> {
   const { context } = shared
-  const { definition, limits, contention, batchLock } = context
+  const { definition, limits, contention, batchLock, headStart } = context
   let remaining = commands
   let failed = failures
   let conflicts = 0
@@ -123,19 +123,13 @@ async function applyPart(
     const { ready, keyBlocked, toPostpone } = classifyCommands(remaining, failed, shared)
     const startedAt = performance.now()
     let result: BatchResult
-    let wasCalled = false
-    const { snapshots, mayDefer } = shared
+    let wasCalled = headStart.size !== undefined
+    const { mayDefer } = shared
     try {
-      result = await applyBatch(context, {
-        ready,
-        keyBlocked,
-        toPostpone,
-        failed,
-        snapshots,
-        mayDefer,
-        beforeHandlers: () => (wasCalled = true),
-      })
+      const plan = { ready, keyBlocked, toPostpone, failed, mayDefer, beforeHandlers: () => (wasCalled = true) }
+      result = (await headStart.finish(ready)) ?? (await applyBatch(context, plan))
     } catch (error) {
+      await headStart.finish()
       batchLock.release()
       shared.mayDefer = false
       const violation = violationOf(error)

@@ -88,12 +88,8 @@ export interface HandlerResults {
   readonly times: { loadMs: number; decideMs: number; saveMs: number }
 }
 
-export interface BatchInputs {
-  /** The inputs of the commands that were read from home, after they have been validated again. */
-  readonly revalidated: ReadonlyMap<Command, ValidatedInput>
-  /** Snapshots of the inputs, taken before the handlers received them. All attempts of a batch share this map. */
-  readonly snapshots: Map<Command, InputSnapshot>
-}
+/** The inputs of the commands that were read from home, after they have been validated again. */
+export type BatchInputs = ReadonlyMap<Command, ValidatedInput>
 
 export interface AttemptState extends HandlerContext {
   /** Null if the app has no live query. */
@@ -105,6 +101,8 @@ export interface AttemptState extends HandlerContext {
   readonly mayDefer: boolean
   /** True if an earlier attempt of this batch has failed. */
   readonly isRetry: boolean
+  /** Set for a head start (`head-start.ts`). Only speculation may come before this call. */
+  readonly awaitTurn: (() => Promise<void>) | undefined
   /** The names of the table commands that turned out to need their own savepoint in this attempt, each with the reason. */
   readonly runsAlone: Map<string, Fallback>
   /** By the position of the command. */
@@ -207,11 +205,10 @@ export function discardResult({ results }: AttemptState, command: Command): void
   results.sent.discard(command)
 }
 
-export function inputForHandler({ revalidated, snapshots }: BatchInputs, command: Command): ValidatedInput {
-  const snapshot = snapshots.get(command)
-  if (snapshot !== undefined) return snapshot.restore()
+export function inputForHandler(revalidated: BatchInputs, command: Command): ValidatedInput {
+  if (command.snapshot !== undefined) return command.snapshot.restore()
   const validated = command.validated ?? (revalidated.get(command) as ValidatedInput)
-  snapshots.set(command, new InputSnapshot(validated, command.entry))
+  command.snapshot = new InputSnapshot(validated, command.entry)
   return validated
 }
 

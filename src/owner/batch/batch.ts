@@ -46,7 +46,6 @@ export interface BatchPlan {
    * them also blocks its own key for a limited time.
    */
   readonly toPostpone: readonly Command[]
-  readonly snapshots: BatchInputs['snapshots']
   /**
    * If true, and all commands to apply (`ready`) are table commands, BEGIN is sent with the first reads, and the last
    * writes are sent with the commit.
@@ -54,6 +53,8 @@ export interface BatchPlan {
   readonly mayDefer?: boolean
   /** Called before the handlers run, if any command that is ready to be applied has no outcome yet. */
   readonly beforeHandlers: () => void
+  /** See `head-start.ts`. */
+  readonly headStart?: { readonly begun: Promise<Batch>; readonly awaitTurn: () => Promise<void> }
 }
 
 export interface BatchResult {
@@ -99,33 +100,40 @@ export interface BatchContext extends HandlerContext {
   /** The parts of `Backlog` that a batch uses. */
   readonly backlog: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
   readonly heartbeats: Pick<BatchHeartbeat, 'alive' | 'waitsForDisk'>
+  /** Called before a first attempt of table commands commits, if it parks no command. The next batch may then get a head start. */
+  readonly onPlainCommit: (commands: readonly Command[]) => void
 }
 
 export async function applyBatch(context: BatchContext, plan: BatchPlan): Promise<BatchResult> {
   const { home, heartbeats, contention } = context
   const { callers } = context.backlog
-  const { ready, keyBlocked, toPostpone } = plan
-  context.stalls.enterPhase('begin')
+  const { ready, keyBlocked, toPostpone, headStart } = plan
+  if (headStart === undefined) context.stalls.enterPhase('begin')
   crashPoint('apply.before-load')
   // If home is a SQLite file, beginning the batch may first run a WAL checkpoint. That blocks the event loop until the disk has
   // finished writing.
   if (!home.shared) heartbeats.waitsForDisk()
   const mayDefer = plan.mayDefer === true && ready.length > 0 && ready.every(isBatchedWithTables)
-  const batch = await home.begin(
-    databasesOf(ready),
-    [...ready, ...keyBlocked, ...toPostpone, ...plan.failed].map(({ entry }) => entry.id),
-    mayDefer,
-  )
+  const batch = await (headStart?.begun ??
+    home.begin(
+      databasesOf(ready),
+      [...ready, ...keyBlocked, ...toPostpone, ...plan.failed].map(({ entry }) => entry.id),
+      mayDefer,
+    ))
+  let isCommitting = false
   try {
     const { fresh, failed, outcomes, repeated, duplicatesInHome, waiting, delayed } = lookUpIds(batch, plan)
     if (fresh.length > 0) plan.beforeHandlers()
-    context.stalls.enterPhase('handlers')
-    const inputs = await inputsOf(context, fresh, plan.snapshots)
+    if (headStart === undefined) context.stalls.enterPhase('handlers')
+    const inputs = await inputsOf(context, fresh)
     if (contention.isActive) await contention.beforeHandlers(batch, fresh)
-    const results = await trackRejections(() => callHandlers(context, batch, segmentsOf(fresh), inputs, mayDefer, plan.mayDefer === false))
+    const options = { mayDefer, isRetry: plan.mayDefer === false, awaitTurn: headStart?.awaitTurn }
+    const results = await trackRejections(() => callHandlers(context, batch, segmentsOf(fresh), inputs, options))
+    if (headStart !== undefined) await headStart.awaitTurn()
     if (results.sent.isUsed) await results.sent.verify()
     if (contention.isActive) await contention.afterHandlers(batch)
     callers.committing = fresh
+    isCommitting = true
     heartbeats.waitsForDisk()
 
     const { retryDecisions, behind } = firstFailurePerKey([
@@ -151,6 +159,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     // that wrongly reuses the id, and that is detected only later, when its caller gets the reply.
     const logRecord = context.log?.recordWith([...results.outcomes.keys(), ...[...parked.values()].map(({ command }) => command)]) ?? null
     crashPoint('apply.before-commit')
+    if (mayDefer && retryDecisions.length + parked.size === 0) context.onPlainCommit(ready)
     const committed = await batch.commit(logRecord === null ? record : { ...record, ...logRecord.record })
     logRecord?.committed()
     results.sent.checkCancels()
@@ -183,7 +192,8 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   } catch (error) {
     const { failure } = batch
     await batch.abort()
-    callers.committing = []
+    // A head start may fail while its predecessor is still committing.
+    if (isCommitting) callers.committing = []
     // If a handler timed out while its statement was waiting for a row lock, the row lock error appears only after the batch's
     // abort has cancelled that statement.
     if (failure === null && isRowLocked(batch.failure)) throw batch.failure
@@ -254,17 +264,13 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
  * Validates the inputs of commands that were read from home. Home stores each input as it was sent, so the schemas of
  * the running app version must convert it into the value that handlers receive.
  */
-async function inputsOf(
-  { limits: { handlerTimeoutMs }, heartbeats }: BatchContext,
-  commands: readonly Command[],
-  snapshots: BatchInputs['snapshots'],
-): Promise<BatchInputs> {
+async function inputsOf({ limits: { handlerTimeoutMs }, heartbeats }: BatchContext, commands: readonly Command[]): Promise<BatchInputs> {
   const inputs = new Map<Command, ValidatedInput>()
   const failures: Failure[] = []
   // Validate the commands concurrently, as on their arrival, because all of their schemas may be waiting for the same unavailable database.
   const revalidate = async (command: Command): Promise<void> => {
     const { definition, entry } = command
-    snapshots.delete(command)
+    command.snapshot = undefined
     heartbeats.alive(definition?.options.timeoutMs ?? handlerTimeoutMs)
     try {
       if (definition === null)
@@ -280,7 +286,7 @@ async function inputsOf(
   const unchecked = commands.filter(({ validated }) => validated === null)
   if (unchecked.length > 0) await Promise.all(unchecked.map(revalidate))
   if (failures.length > 0) throw new CommandsFailed(failures)
-  return { revalidated: inputs, snapshots }
+  return inputs
 }
 
 /**

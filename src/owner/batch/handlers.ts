@@ -56,8 +56,7 @@ export async function callHandlers(
   batch: Batch,
   segments: readonly (readonly Command[])[],
   inputs: BatchInputs,
-  mayDefer: boolean,
-  isRetry: boolean,
+  { mayDefer, isRetry, awaitTurn }: Pick<AttemptState, 'mayDefer' | 'isRetry' | 'awaitTurn'>,
 ): Promise<HandlerResults> {
   const { limits, commands, followUps, topics, heartbeats, violations, contention, schemas, costs, liveTables } = context
   const liveWrites = liveTables.hasLiveTables ? new WriteRecorder(liveTables) : null
@@ -84,6 +83,7 @@ export async function callHandlers(
     liveWrites,
     mayDefer,
     isRetry,
+    awaitTurn,
     runsAlone: new Map(),
     reruns: new Map(),
     batch,
@@ -290,7 +290,7 @@ function decideAll(
   const impure = withBorrowedInputs((lend) =>
     impureRejections(before, state, acceptedFlags, (copy, index) => {
       const command = decided[index] as Command
-      const submission = submittedOf(command, lend(attempt.inputs.snapshots.get(command) as InputSnapshot))
+      const submission = submittedOf(command, lend(command.snapshot as InputSnapshot))
       return handlers.decide(copy, submission.input, submission).accepted
     }),
   )

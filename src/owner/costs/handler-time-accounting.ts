@@ -90,6 +90,11 @@ export class CostAccounting {
     return now
   }
 
+  /** Charges the time since the last call of `charge` to no command. */
+  skipTime(): void {
+    this.#chargedUntil = performance.now()
+  }
+
   recordFallback({ entry }: NamedCommand, fallback: Fallback): void {
     addFallback(costOf(this.#costs, entry.command), fallback, 1)
   }

@@ -7,7 +7,7 @@ import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../..
 import { isRefusedStatement, violationOf } from '../../databases/failure-contract.ts'
 import type { Command } from '../command.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
-import { decideRetry } from '../failures/retry-policy.ts'
+import { decideRetry, isRowLocked } from '../failures/retry-policy.ts'
 import { runInSavepoints } from '../batch/run-in-savepoints.ts'
 import { isBatchedWithTables, segmentsBy } from '../batch/split-into-segments.ts'
 import { splitAtViolation } from '../failures/constraint-violations.ts'
@@ -27,9 +27,12 @@ import {
 } from '../batch/attempt-state.ts'
 import { runDirectly } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
+import { predictionsOf } from './prefetch.ts'
 import { BoundTables } from './declared-table-registry.ts'
 import type { SpeculativeRun } from './speculative-handler-run.ts'
 import { type SegmentHost, TableSegment } from './speculative-executor.ts'
+
+const leftMax = 100
 
 export async function applyTables(attempt: AttemptState, candidates: readonly Command[]): Promise<void> {
   const { batch, violations, contention, schemas } = attempt
@@ -47,16 +50,30 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   if (parts.length > 1) return requeue(attempt, parts)
   let layout: BoundTables | undefined
   try {
-    layout = await BoundTables.of(schemas, batch, new Set(commands.map(definitionOf)), isAlone(first))
-    if (!isAlone(first) && markUnbatched(attempt, commands, layout)) return requeue(attempt, [commands])
+    const definitions = new Set(commands.map(definitionOf))
+    const names = String(Array.from(definitions, ({ name }) => name).sort())
+    const left = isAlone(first) ? undefined : (schemas.left.get(names) as BoundTables | undefined)
+    if (schemas.left.size >= leftMax) schemas.left.clear()
+    schemas.left.delete(names)
+    const bound = left?.takeOver(batch) ?? (await BoundTables.of(schemas, batch, definitions, isAlone(first)))
+    if (!isAlone(first) && markUnbatched(attempt, commands, bound)) return requeue(attempt, [commands])
+    const isGuarded = commands.some((command) => violations.isGuarded(command))
+    const segment = new TableSegment(hostOf(attempt, commands, bound))
+    if (attempt.awaitTurn !== undefined) {
+      if (!isAlone(first) && !isGuarded && !contention.watchesHandlers) await segment.speculate(commands, attempt.awaitTurn)
+      await attempt.awaitTurn()
+    }
+    layout = bound
     if (layout.insertTimes.length > 0) beginTimes(attempt, commands, layout)
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, commands)
-    if (commands.some((command) => violations.isGuarded(command))) await applyOrUndo(attempt, commands, layout)
-    else await applyTogether(attempt, commands, layout, attempt.mayDefer && !contention.isActive)
+    if (isGuarded) return await applyOrUndo(attempt, commands, layout, segment)
+    await applyTogether(attempt, commands, layout, segment, attempt.mayDefer && !contention.isActive)
+    if (layout.isReusable) schemas.left.set(names, layout)
   } catch (error) {
-    schemas.clear()
+    // A locked table has not changed yet, and reading its schema would wait for the lock.
+    if (!isRowLocked(batch.failure)) schemas.clear()
     for (const times of layout?.insertTimes ?? []) times.undo()
     throw error
   }
@@ -152,7 +169,7 @@ async function endsWithoutWrites(attempt: AttemptState, command: Command, layout
  * Applies the table commands together, like `applyTogether`, but under a savepoint. If the database refuses a write,
  * the commands are rerun in smaller groups until the violating command is isolated.
  */
-async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): Promise<void> {
+async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], layout: BoundTables, segment: TableSegment): Promise<void> {
   const { batch, results, waitingKeys, violations } = attempt
   const [failed, behind, left, keys] = [
     results.failed.length,
@@ -162,7 +179,7 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
   ]
   await batch.savepoint()
   try {
-    await applyTogether(attempt, commands, layout, false)
+    await applyTogether(attempt, commands, layout, segment, false)
     await batch.releaseSavepoint()
   } catch (error) {
     const violation = violationOf(batch.failure)
@@ -187,11 +204,16 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
  * Applies the commands with shared reads and writes. If `mayDefer` is true and no other group of commands follows in
  * the batch, the last writes are sent together with the commit.
  */
-async function applyTogether(attempt: AttemptState, commands: readonly Command[], layout: BoundTables, mayDefer: boolean): Promise<void> {
+async function applyTogether(
+  attempt: AttemptState,
+  commands: readonly Command[],
+  layout: BoundTables,
+  segment: TableSegment,
+  mayDefer: boolean,
+): Promise<void> {
   const { batch, results, limits, schemas } = attempt
   const startedAt = performance.now()
-  const host = hostOf(attempt, commands, layout)
-  const segment = new TableSegment(host)
+  const { host } = segment
   const count = await segment.apply(commands)
   if (count < commands.length) requeue(attempt, [commands.slice(count)])
   const decidedAt = performance.now()
@@ -215,7 +237,7 @@ async function applyTogether(attempt: AttemptState, commands: readonly Command[]
   results.times.saveMs += performance.now() - decidedAt
 }
 
-function hostOf(attempt: AttemptState, commands: readonly Command[], layout: BoundTables) {
+function hostOf(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): SegmentHost {
   const { batch, limits, heartbeats } = attempt
   const timeoutMsOf = (command: Command): number => definitionOf(command).options.timeoutMs ?? limits.handlerTimeoutMs
   const timeoutMs = commands.reduce((longest, command) => Math.max(longest, timeoutMsOf(command)), 0)
@@ -224,6 +246,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
   return {
     timeoutMs,
     costs: attempt.costs,
+    predictions: predictionsOf(layout),
     timeoutMsOf,
     roundTrip,
     checkDeferred: async () => batch.endScope?.(false),
@@ -243,7 +266,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
       const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
       return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })
     },
-  } satisfies SegmentHost & { timeoutMs: number }
+  }
 }
 
 function settle(attempt: AttemptState, command: Command, run: SpeculativeRun): boolean {

@@ -9,7 +9,7 @@ export interface BoundTable {
   /** Identifies the database, the table and the key, also across groups of commands. */
   readonly id: string
   readonly databaseName: string
-  readonly database: Database
+  database: Database
   readonly catalog: TableCatalog
   readonly schema: TableSchema
   /** Set if PostgreSQL declarations name the table both without a schema, as `schema` does, and with this name. */

@@ -1,6 +1,7 @@
 /**
  * Binds each declared table to its database and schema, for one group of table commands from a batch. All declarations
- * of a table with the same key columns share one `BoundTable`, and therefore one row cache.
+ * of a table with the same key columns share one `BoundTable`, and therefore one row cache. A later group with the same
+ * commands takes over the tables, once nothing of the earlier group can use them any more.
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
@@ -35,10 +36,10 @@ export class BoundTables {
   readonly hasGuardedTimes: boolean
   /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
-  readonly awaitPrepared: (() => Promise<unknown>) | null
   /** Set if one of the tables keeps the commands from being batched at all. */
   readonly #unbatchedFallback: Fallback | null
   readonly #tables: readonly BoundTable[]
+  readonly #byDatabase: readonly { readonly tables: readonly [BoundTable, ...BoundTable[]]; readonly schemas: readonly TableSchema[] }[]
   /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
 
@@ -49,9 +50,32 @@ export class BoundTables {
       tables.some(({ schema }) => schema.autoIncrement !== undefined) &&
       tables.some(({ schema }) => (schema.sideEffects ?? schema.cascades) !== null)
     this.#unbatchedFallback = unbatchedFallbackOf(tables)
-    this.awaitPrepared = preparedWaitOf(tables)
+    // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
+    const schemasOf = (own: readonly BoundTable[]) => own.map(({ schema }) => schema).sort((a, b) => (a.name < b.name ? -1 : 1))
+    this.#byDatabase = [...groupBy(tables, ({ databaseName }) => databaseName).values()].map((own) => ({
+      tables: own,
+      schemas: schemasOf(own),
+    }))
     this.#tables = tables
     this.#bindings = bindings
+  }
+
+  get awaitPrepared(): (() => Promise<unknown>) | null {
+    return preparedWaitOf(this.#tables)
+  }
+
+  /** Binds the tables that an earlier segment has left to this batch. */
+  takeOver(batch: Batch): this {
+    for (const { tables } of this.#byDatabase) {
+      const database = batch.database(tables[0].databaseName)
+      for (const table of tables) table.database = database
+    }
+    return this
+  }
+
+  /** False if a declaration is wrong, because the table may be corrected at any time. */
+  get isReusable(): boolean {
+    return ![...this.#bindings.values()].some((each) => HeadraceError.is(each))
   }
 
   /** Commands that run alone may change their role with SQL, or with a trigger before a read. */
@@ -110,13 +134,9 @@ export class BoundTables {
    * of the segment (the group of commands that share these tables).
    */
   verify(): Promise<unknown> {
-    const byDatabase = [...groupBy(this.#tables, ({ database }) => database)]
-    // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
-    const schemasOf = (tables: readonly BoundTable[]): TableSchema[] =>
-      tables.map(({ schema }) => schema).sort((a, b) => (a.name < b.name ? -1 : 1))
     return Promise.all(
-      byDatabase.map(async ([database, tables]) => {
-        const clock = await tables[0].catalog.verify(database, schemasOf(tables))
+      this.#byDatabase.map(async ({ tables, schemas }) => {
+        const clock = await tables[0].catalog.verify(tables[0].database, schemas)
         if (clock !== undefined) for (const { insertTimes } of tables) insertTimes.advance(clock)
       }),
     )

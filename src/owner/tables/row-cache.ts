@@ -3,7 +3,7 @@
  * accepted so far. The cache predicts the effect of each accepted write, and evicts rows if it cannot. A *wave* is one
  * round trip that sends the pending writes and reads all requested rows.
  */
-import type { SqlValue } from '../../databases/contract.ts'
+import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
@@ -11,8 +11,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import { CachedTable } from './cached-table.ts'
 import type { BoundTable } from './bound-table.ts'
-import type { PredictedRow } from './declared-table-registry.ts'
-import { HotRows } from './hot-rows.ts'
+import { idOf, type PredictedRow } from './declared-table-registry.ts'
 import { awaitPreparedIds } from './locks-across-databases.ts'
 import { hasUnknown, type Lookup, type LookupResult, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
@@ -34,14 +33,13 @@ export class RowCache {
   /** The reason for the most recent eviction from the cache. */
   lastEvictionReason: Fallback | null = null
   writeCount = 0
-  /** True if `guess` has given a handler a possibly outdated row, and the current row has yet to be read from the database. */
-  needsWave = false
   /** True once the first runs have ended. See `CachedSelections.plan`. */
   isValidating = false
   waves = 0
   readonly #tables = new Map<BoundTable, CachedTable>()
   readonly #log = new WriteLog()
-  readonly #hotRows = new HotRows()
+  /** The keys that the next wave prefetches, by table and row id. See `prefetch.ts`. */
+  readonly #prefetched = new Map<BoundTable, Map<string, Row>>()
   readonly #awaitPrepared: (() => Promise<unknown>) | null
   #rowsRead = 0
 
@@ -68,18 +66,9 @@ export class RowCache {
     return false
   }
 
-  /**
-   * Guesses the contents of a frequently written row that has not been read from the database yet. The guess is the row
-   * as the previous group of commands left it. Guesses are made only before the current group's first round trip to the
-   * database.
-   *
-   * A guess lets a handler continue to its next reads, so that those reads join the first round trip. The handler must
-   * then always run again, but commands that share such a row would have to run again anyway.
-   */
-  guess({ kind, table, id }: Lookup): PredictedRow | undefined {
-    const row = this.waves > 0 || this.writeCount > 0 || kind !== 'get' || id === null ? undefined : this.#hotRows.guess(table, id)
-    this.needsWave ||= row !== undefined
-    return row
+  readonly prefetch = (table: BoundTable, where: Row): void => {
+    const id = idOf(table, table.key, where)
+    if (id !== null) entryOf(this.#prefetched, table, () => new Map<string, Row>()).set(id, where)
   }
 
   /** True if the row has an id that the command with this index has got from `nextId`. */
@@ -106,7 +95,6 @@ export class RowCache {
    */
   async load(): Promise<void> {
     this.waves += 1
-    this.needsWave = false
     const writes = this.#log.send()
     const reads: Promise<() => number>[] = []
     const reservations: [BoundTable, Lookup[]][] = []
@@ -127,6 +115,11 @@ export class RowCache {
       if (filters.length > 0) reads.push(...readSelections(table, cache, cache.selections.plan(filters, this.isValidating), wave))
       cache.requested = []
     }
+    for (const [table, keys] of this.#prefetched) {
+      const selected = select(table, [...keys.values()], undefined, false, true)
+      reads.push(selected.then((rows) => () => this.#cacheOf(table).storeFound(rows, this.waves).length))
+    }
+    this.#prefetched.clear()
     for (const [table, lookups] of reservations) reads.push(this.#reserve(table, lookups))
     // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
@@ -212,7 +205,6 @@ export class RowCache {
     if (before === undefined && (change === null || (method !== 'insert' && method !== 'delete'))) return this.#log.push(write)
     const after = change === null ? rowAfter(write, before ?? null) : change.after
     cache.rows.set(id, after)
-    this.#hotRows.recordWrite(table, id, after)
     // The prediction holds only if the row is still missing. An insert fails otherwise.
     if (method === 'upsert' && before === null) this.#log.push(asInsert(write))
     else this.#log.push(method === 'add' && after !== null ? asUpdate(write, after) : write, before)

@@ -63,6 +63,7 @@ export type WriteListener = (write: Write, before?: PredictedRow | null) => void
  * table has few shapes, so comparing the arguments is faster than building a lookup key.
  */
 const shapes = new WeakMap<BoundTable, { shape: WriteShape; names: readonly string[]; add: readonly string[] }[]>()
+const shapesMax = 256
 const none: readonly string[] = []
 
 /**
@@ -77,6 +78,7 @@ export function shapeOf(table: BoundTable, method: WriteMethod, names: readonly 
       return shape
   }
   const shape = newShape(table, method, names, add, insertOnly)
+  if (known.length >= shapesMax) known.shift()
   known.push({ shape, names, add: [...add] })
   shapes.set(table, known)
   return shape
@@ -277,9 +279,15 @@ export interface ReadTable extends Pick<BoundTable, 'key' | 'isWritable'> {
 }
 
 /** Reads the rows that match any condition in `wheres`. All conditions must name the same columns. */
-export function select(table: ReadTable, wheres: readonly Row[], limit?: number, waitsForWriters = false): Promise<Row[]> {
+export function select(
+  table: ReadTable,
+  wheres: readonly Row[],
+  limit?: number,
+  waitsForWriters = false,
+  skipsLocked = false,
+): Promise<Row[]> {
   const { database, schema, key, isWritable } = table
-  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key, waitsForWriters }
+  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key, waitsForWriters, skipsLocked }
   return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
 }
 

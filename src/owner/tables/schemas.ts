@@ -1,7 +1,7 @@
 /**
  * Reads and caches the schemas of an app's declared tables. Another program may alter a table at any time, so `verify`
  * checks the schemas after every segment (a group of table commands that are applied together). The schemas are read
- * again after every failure of a segment.
+ * again after a segment has failed.
  */
 import type { Definition } from '../../app/definition.ts'
 import { liveTablesOf } from '../live/live-tables.ts'
@@ -15,6 +15,8 @@ import { InsertTimes } from './insert-times.ts'
 export type DeclaredTable = Tables[string]
 
 export class TableSchemas {
+  /** The `BoundTables` that finished segments have left, by the names of their commands. They are cleared with the schemas. */
+  readonly left = new Map<string, object>()
   readonly #handles: ReadonlyMap<string, CatalogHandle>
   readonly #cache = new Map<DeclaredTable, TableSchema>()
   readonly #anyRoleCache = new Map<DeclaredTable, TableSchema>()
@@ -67,6 +69,7 @@ export class TableSchemas {
   }
 
   clear(): void {
+    this.left.clear()
     this.#cache.clear()
     this.#anyRoleCache.clear()
   }

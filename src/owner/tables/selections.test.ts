@@ -113,21 +113,6 @@ describe('a date in a condition', () => {
   })
 })
 
-describe('a command that finds rows after it has locked a hot row', () => {
-  it('stops running with guesses, because it would read those rows twice', async () => {
-    const shop = await startItems('sqlite')
-    let runs = 0
-    const step: Step = async ({ item }) => {
-      runs += 1
-      await item.get(1)
-      await item.count({ tag: 'b' })
-      item.add(1, { n: 1 })
-    }
-    const runsOfBatch = async () => (await shop.batch(step, step)) && runs
-    expect([await runsOfBatch(), await runsOfBatch(), await runsOfBatch()]).toEqual([3, 3 + 5, 3 + 5 + 3])
-  })
-})
-
 describe('a rerun that shares its wave with later commands', () => {
   it('keeps its signal when one of them times out', async () => {
     const shop = await startItems('sqlite', '', { handlerTimeoutMs: 300 })

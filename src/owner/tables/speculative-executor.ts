@@ -16,6 +16,7 @@ import { groupBy } from '../../std/collections/group-by.ts'
 import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
 import { DeferredCheckPoints } from './deferred-check-points.ts'
+import type { Predictions } from './prefetch.ts'
 import { RowCache } from './row-cache.ts'
 import type { WriteListener } from './row-writes.ts'
 import { SpeculativeRun } from './speculative-handler-run.ts'
@@ -48,6 +49,9 @@ const blockingMsMax = 50
 
 export interface SegmentHost {
   readonly costs: CostAccounting
+  readonly predictions: Predictions
+  /** The longest timeout of the commands. */
+  readonly timeoutMs: number
   timeoutMsOf(command: Command): number
   /** Calls the command's handler with the table objects of this speculative execution. */
   call(run: SpeculativeRun, signal: AbortSignal): unknown
@@ -63,7 +67,7 @@ export interface SegmentHost {
   settle(command: Command, run: SpeculativeRun): boolean
   writeListenerOf(command: Command): WriteListener | undefined
   /** Sends statements in one round trip, and waits for them until the timeout. */
-  roundTrip(start: () => Promise<void>): Promise<void>
+  roundTrip<T>(start: () => Promise<T>, timeoutMs?: number): Promise<T>
   /** Checks the deferred constraints after the statements that have been started so far. */
   checkDeferred(): Promise<void>
   /** See `locks-across-databases.ts`. */
@@ -78,7 +82,9 @@ const nextMicrotask = Promise.resolve()
 export class TableSegment {
   readonly cache: RowCache
   readonly #checkPoints = new DeferredCheckPoints()
-  readonly #host: SegmentHost
+  readonly host: SegmentHost
+  #earlyRuns: SpeculativeRun[] | null = null
+  #awaitTurn: (() => Promise<void>) | null = null
   /**
    * The abort controllers for command handlers, keyed by timeout. Handlers with the same timeout share a signal until
    * it aborts, because creating a signal costs as much as running a handler whose rows are all cached.
@@ -90,8 +96,15 @@ export class TableSegment {
   readonly #wake = (): void => this.#resolveWait?.()
 
   constructor(host: SegmentHost) {
-    this.#host = host
+    this.host = host
     this.cache = new RowCache(host.awaitPrepared)
+  }
+
+  /** Runs the first step of `apply` during a head start. No timeout starts before the turn, because the wait for it is not the handlers' time. */
+  async speculate(commands: readonly Command[], awaitTurn: () => Promise<void>): Promise<void> {
+    this.#awaitTurn = awaitTurn
+    this.#earlyRuns = await this.#runTogether(commands, [...commands.keys()])
+    this.#awaitTurn = null
   }
 
   /**
@@ -99,10 +112,11 @@ export class TableSegment {
    * commands must be applied in another segment.
    */
   async apply(commands: readonly Command[]): Promise<number> {
-    const host = this.#host
+    const host = this.host
     const endAt = performance.now() + segmentMsMax
-    const runs: (SpeculativeRun | null)[] = await this.#runTogether(commands, [...commands.keys()])
+    const runs: (SpeculativeRun | null)[] = this.#earlyRuns ?? (await this.#runTogether(commands, [...commands.keys()]))
     this.cache.isValidating = true
+    const sampled = new Set<unknown>()
     for (const [index, command] of commands.entries()) {
       if (index > 0 && (this.cache.writeCount > segmentWritesMax || performance.now() > endAt)) return index
       if (host.skips(command)) continue
@@ -140,6 +154,8 @@ export class TableSegment {
         host.mustRunAlone(command, run.fallback)
         return index
       }
+      if (!sampled.has(command.definition)) host.predictions.learn(run)
+      sampled.add(command.definition)
       if (tookOtherPath) await this.#speculateAgain(commands, runs, index + 1)
     }
     return commands.length
@@ -147,7 +163,7 @@ export class TableSegment {
 
   /** Sends the remaining writes. The settings that their triggers make are undone before any later statement. */
   flush(): Promise<unknown> {
-    if (this.#checkPoints.addRead()) this.cache.addBarrier(this.#host.checkDeferred)
+    if (this.#checkPoints.addRead()) this.cache.addBarrier(this.host.checkDeferred)
     return this.cache.flush()
   }
 
@@ -174,7 +190,7 @@ export class TableSegment {
    * other selections, the later commands probably do too. So `runLater` runs them first, and they all share their waves.
    */
   async #runTogether(commands: readonly Command[], indexes: readonly number[], runLater?: () => Promise<void>): Promise<SpeculativeRun[]> {
-    const host = this.#host
+    const host = this.host
     let mayShare = runLater !== undefined
     const budget = { work: indexes.length > 1 ? sharedWorkMax : Number.POSITIVE_INFINITY }
     const runs = indexes.map((index) => new SpeculativeRun(commands[index] as Command, index, this.cache, budget, this.#wake))
@@ -193,6 +209,7 @@ export class TableSegment {
             // attributed to the right command.
             await nextMicrotask
             if (host.costs.charge([run]) < this.#yieldAt) continue
+            await this.#awaitTurn?.()
             stopTimers ??= this.#startTimers(runs)
             await new Promise(setImmediate)
             this.#yieldAt = performance.now() + blockingMsMax
@@ -205,10 +222,11 @@ export class TableSegment {
           host.costs.charge(runnable)
         }
         active = active.filter((run) => !run.isOver)
-        const { needsWave } = this.cache
-        if (active.length === 0 && !needsWave) return runs
+        if (active.length === 0) return runs
         const reading = active.filter((run) => run.hasPendingReads)
-        const isWave = reading.length > 0 || needsWave
+        const isWave = reading.length > 0
+        if (this.cache.waves === 0 && !this.cache.isValidating && isWave)
+          for (const run of reading) host.predictions.predict(run, this.cache.prefetch)
         if (mayShare && isWave && this.cache.hasRequestedSelections) {
           mayShare = false
           // Neither the time nor a timeout of the later handlers may affect this one.
@@ -220,6 +238,11 @@ export class TableSegment {
           this.#controllers = controllers
           continue
         }
+        if (this.#awaitTurn !== null && (!isWave || this.cache.waves > firstWave)) {
+          await this.#awaitTurn()
+          this.#awaitTurn = null
+          continue
+        }
         // Do not start the handlers' timeouts during their first round trip to the database. That round trip also sends the
         // writes of earlier commands, whose time must not count against these handlers.
         if (!isWave || this.cache.waves > firstWave) stopTimers ??= this.#startTimers(runs)
@@ -228,7 +251,7 @@ export class TableSegment {
           await new Promise<void>((resolve) => (this.#resolveWait = resolve))
           await handlersIdle()
         }
-        host.costs.charge(reading.length > 0 ? reading : isWave ? runs : active, !isWave)
+        host.costs.charge(isWave ? reading : active, !isWave)
       }
     } finally {
       this.#resolveWait = null
@@ -239,16 +262,16 @@ export class TableSegment {
   }
 
   #sendWave(): Promise<void> {
-    if (this.#checkPoints.addRead()) this.cache.addBarrier(this.#host.checkDeferred)
-    return this.#host.roundTrip(() => this.cache.load())
+    if (this.#checkPoints.addRead()) this.cache.addBarrier(this.host.checkDeferred)
+    return this.host.roundTrip(() => this.cache.load())
   }
 
   /** Starts the handler, or resolves its pending reads. Returns false if the handler has ended or must wait. */
   #resume(run: SpeculativeRun): boolean {
     if (run.isOver) return false
-    this.#host.heartbeat()
+    this.host.heartbeat()
     if (run.submitted !== null) return run.resolveReads()
-    run.start(() => this.#host.call(run, this.#controllerOf(this.#host.timeoutMsOf(run.command)).signal))
+    run.start(() => this.host.call(run, this.#controllerOf(this.host.timeoutMsOf(run.command)).signal))
     return true
   }
 
@@ -263,7 +286,7 @@ export class TableSegment {
   }
 
   #startTimers(runs: readonly SpeculativeRun[]): (() => void)[] {
-    return [...groupBy(runs, ({ command }) => this.#host.timeoutMsOf(command))].map(([ms, timed]) =>
+    return [...groupBy(runs, ({ command }) => this.host.timeoutMsOf(command))].map(([ms, timed]) =>
       ioTimeout(ms, () => {
         const timeoutOf = ({ entry }: SpeculativeRun): Error => handlerTimeoutError(`run of command '${entry.command}'`, ms)
         const timedOut = timed.filter((run) => !run.isOver)

@@ -43,14 +43,12 @@ interface Read {
   found: LookupResult | undefined
 }
 
-/** The commands that have used a guess to ask for a `find` or `count`. Such a read is repeated after the lock, so the guess is wasted. */
-const withoutGuesses = new WeakSet<object>()
-
 export class SpeculativeRun extends TableAccess {
   readonly command: Command
   readonly entry: Command['entry']
   /** The command as it was passed to the handler. Null until the handler has been called. */
   submitted: Submitted<unknown> | null = null
+  readonly reads: Read[] = []
   writes: Write[] = []
   /** Set if the handler needs a value that only the database knows. The result of this execution of the handler is then discarded. */
   fallback: Fallback | null = null
@@ -63,8 +61,6 @@ export class SpeculativeRun extends TableAccess {
   readonly #budget: { work: number }
   readonly #cache: RowCache
   readonly #wake: () => void
-  readonly #mayGuess: boolean
-  readonly #reads: Read[] = []
   /** The number of the handler's reads that have been resolved. All reads from this index onwards are pending. */
   #resolvedCount = 0
   /** The last wave that locked a row which the handler has received. */
@@ -78,7 +74,6 @@ export class SpeculativeRun extends TableAccess {
   #idCalls: Map<BoundTable, number> | null = null
   /** The texts of the ids from `nextId` that the engine may give to another row. See `reserved-ids.ts`. */
   #generatedIds: Map<BoundTable, Set<string>> | null = null
-  #hasGuess = false
   #result: unknown
   #hasFailed = false
 
@@ -94,11 +89,10 @@ export class SpeculativeRun extends TableAccess {
     this.entry = command.entry
     this.#cache = cache
     this.#wake = wake
-    this.#mayGuess = !withoutGuesses.has(command.definition as object)
   }
 
   get hasPendingReads(): boolean {
-    return this.#resolvedCount < this.#reads.length
+    return this.#resolvedCount < this.reads.length
   }
 
   /** True if the handler has awaited the lock of a row whose insert is still buffered. */
@@ -112,7 +106,7 @@ export class SpeculativeRun extends TableAccess {
   }
 
   get isCurrent(): boolean {
-    for (const { lookup, found } of this.#reads) if (found !== undefined && !isSameResult(this.#cache.peek(lookup), found)) return false
+    for (const { lookup, found } of this.reads) if (found !== undefined && !isSameResult(this.#cache.peek(lookup), found)) return false
     return true
   }
 
@@ -125,7 +119,7 @@ export class SpeculativeRun extends TableAccess {
   /** Asks the row cache again for all rows that this execution of the handler has read. Returns true if all of them are cached. */
   requestReadsAgain(): boolean {
     let isCached = true
-    for (const { lookup } of this.#reads.slice(0, this.#realReadCount)) isCached = this.#cache.request(lookup) && isCached
+    for (const { lookup } of this.reads.slice(0, this.#realReadCount)) isCached = this.#cache.request(lookup) && isCached
     return isCached
   }
 
@@ -134,18 +128,18 @@ export class SpeculativeRun extends TableAccess {
    * fetch them and returns false.
    */
   resolveReads(): boolean {
-    const reads = this.#reads
+    const { reads } = this
     let isResolvable = this.hasPendingReads
     for (let index = this.#resolvedCount; index < reads.length; index++) {
       const { lookup } = reads[index] as Read
       if (this.fallback !== null) {
         if (this.#cache.peek(lookup) === undefined) this.fail(null)
-      } else if (!this.#cache.request(lookup) && this.#guess(lookup) === undefined) isResolvable = false
+      } else if (!this.#cache.request(lookup)) isResolvable = false
     }
     if (!isResolvable) return false
     while (!this.isOver && this.#resolvedCount < reads.length) {
       const read = reads[this.#resolvedCount++] as Read
-      read.found = this.#guess(read.lookup) ?? this.#cache.peek(read.lookup)
+      read.found = this.#cache.peek(read.lookup)
       this.#lockWave = Math.max(this.#lockWave, this.#cache.lockWaveOf(read.lookup, read.found as LookupResult))
       const needsOwnLock = this.#resolvedCount > this.#readsBeforeOwnRow && isUnlocked(read)
       const value = needsOwnLock ? this.#fallBack('own-write', read.lookup.table) : this.#valueOf(read)
@@ -227,17 +221,10 @@ export class SpeculativeRun extends TableAccess {
     this.#wake()
   }
 
-  #guess(lookup: Lookup): PredictedRow | undefined {
-    const row = this.#mayGuess ? this.#cache.guess(lookup) : undefined
-    this.#hasGuess ||= row !== undefined
-    return row
-  }
-
   #read(lookup: Lookup, limit = 0): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return
-      if (this.#hasGuess && lookup.filter !== null) withoutGuesses.add(this.command.definition as object)
-      this.#reads.push({ lookup, limit, writeCount: this.writeCount, lockCount: this.missingRows.lockCount, resolve, found: undefined })
+      this.reads.push({ lookup, limit, writeCount: this.writeCount, lockCount: this.missingRows.lockCount, resolve, found: undefined })
       this.#wake()
     })
   }
@@ -297,18 +284,18 @@ export class SpeculativeRun extends TableAccess {
   /** Returns the stored row with this id, or null for none, if this run has read it and no other transaction can have changed it since. */
   #receivedRow(current: Lookup, id: string): PredictedRow | null | undefined {
     const { table } = current
-    if (table.isSerializable && this.#reads.some(({ lookup, found }) => found === null && lookup.table === table && lookup.id === id))
+    if (table.isSerializable && this.reads.some(({ lookup, found }) => found === null && lookup.table === table && lookup.id === id))
       return null
     const row = this.#cache.rowOf(table, id)
     const hasRow = ({ lookup, found }: Read): boolean =>
       (found === row || (Array.isArray(found) && found.includes(row))) &&
       (current.kind === 'find' || this.#cache.lockWaveOf(lookup, found as LookupResult) <= current.after)
-    return row !== undefined && this.#reads.some(hasRow) ? row : undefined
+    return row !== undefined && this.reads.some(hasRow) ? row : undefined
   }
 
   #recordOwnRow(table: BoundTable, row: PredictedRow): void {
     if (reliesOnLocks(table) && !this.#cache.isNewId(table, this.#index, row))
-      this.#readsBeforeOwnRow = Math.min(this.#readsBeforeOwnRow, this.#reads.length)
+      this.#readsBeforeOwnRow = Math.min(this.#readsBeforeOwnRow, this.reads.length)
   }
 
   /** Returns true if a stored row has an id that this run got from `nextId`. */
@@ -350,13 +337,13 @@ export class SpeculativeRun extends TableAccess {
   #readUnknown(table: BoundTable, column: string, standIn: Predicted): Predicted | undefined {
     if (this.isSettled) return void warnOfLateUse(`Reading '${column}' of the table '${table.schema.name}' gave undefined`)
     // The handler continues with cached rows, so that it can await the code that has read the column.
-    this.#realReadCount = Math.min(this.#realReadCount, this.#reads.length)
+    this.#realReadCount = Math.min(this.#realReadCount, this.reads.length)
     this.fallback ??= { reason: this.#reasonForUnknown(), table: table.schema.name, detail: column }
     return standIn
   }
 
   #reasonForUnknown(): Fallback['reason'] {
-    return this.#reads.some(({ found }) => rowsIn(found).some(hasUnknown)) ? 'unknown-value' : 'own-write'
+    return this.reads.some(({ found }) => rowsIn(found).some(hasUnknown)) ? 'unknown-value' : 'own-write'
   }
 
   #fallBack(reason: Fallback['reason'], table: BoundTable, column: string | null = null): void {

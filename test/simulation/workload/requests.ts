@@ -152,12 +152,37 @@ const watchedCommand: Action = async (caller, id, random) => {
   await readOnAllNodes(caller, key)
 }
 
+/**
+ * Sends table commands in quick succession, each of them twice, without waiting for responses. So batches get head starts, and a
+ * duplicate can arrive while the original commits. These commands have no order among each other.
+ */
+const overlappingCommands: Action = async (caller, id, random) => {
+  const send = async (command: Command, method: string, fails: number): Promise<void> => {
+    const headers = { ...jsonHeaders, 'idempotency-key': command.id }
+    const payload = JSON.stringify({ name: command.key, fails })
+    const response = await caller.sendWithRetry({ method: 'POST', url: `/commands/counter.${method}`, headers, payload }, random)
+    if (response?.status === 200) caller.recordOutcome(command, response.body)
+  }
+  const sending: Promise<void>[] = []
+  caller.world.log(`${caller.name} sends overlapping commands as ${id}`)
+  for (let n = 0; n < 4; n++) {
+    const { method, key } = chooseCommand(random, ['bump', 'bump', 'tally'])
+    const fails = random.chance(0.1) ? 1 : 0
+    for (let copy = 0; copy < 2; copy++) {
+      sending.push(send({ id: `${id}.${n}`, caller: caller.name, key }, method, fails))
+      await caller.world.sleep(random.int(3))
+    }
+  }
+  await Promise.all(sending)
+}
+
 const repeat = (count: number, action: Action): Action[] => new Array<Action>(count).fill(action)
 
 export const mix: readonly Action[] = [
   ...repeat(7, query),
   ...repeat(4, bulkCommands),
   ...repeat(8, singleCommand),
+  ...repeat(2, overlappingCommands),
   ...repeat(1, newestVersionCommand),
   ...repeat(6, clientCommand),
   ...repeat(2, clientQuery),

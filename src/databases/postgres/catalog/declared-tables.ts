@@ -265,6 +265,7 @@ export const withoutNameChecks = (sql: string): string => sql.replace(/to_regcla
 
 export const tableCatalog: TableCatalog = {
   sortsNullsLast: true,
+  skipsLockedRows: true,
   missesReplacedRows: ({ isLockable }) => isLockable === true,
 
   awaitPrepared: (database, tables) => runQuery(database, awaitPreparedSql(tables)),
@@ -349,14 +350,9 @@ export const tableCatalog: TableCatalog = {
   // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on
   // the server, which prevents the commit.
   verify(database, tables) {
-    const conditions = tables.map(
-      ({ name, identity, version, bypassesRowSecurity }) =>
-        `${oidOf(name)} = ${identity}::oid and ${hasVersionSql(identity, version)}${bypassesRowSecurity ? ` and not row_security_active(${identity}::oid)` : ''}`,
-    )
-    return runQuery(
-      database,
-      `${versionCheck} ${conditions.join(' and ')} then '1' else 'changed' end)::int${clockColumn(tables, clockSql, nowSql)}`,
-    ).then(([row]) => clockIn(row))
+    const text = versionChecks.get(tables) ?? versionCheckOf(tables)
+    versionChecks.set(tables, text)
+    return runQuery(database, text).then(([row]) => clockIn(row))
   },
 
   async nextIds(database, { name, identity, sequences }, column, count) {
@@ -482,4 +478,14 @@ export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax, 
     default:
       return types.opaque
   }
+}
+
+const versionChecks = new WeakMap<readonly TableSchema[], string>()
+
+function versionCheckOf(tables: readonly TableSchema[]): string {
+  const conditions = tables.map(
+    ({ name, identity, version, bypassesRowSecurity }) =>
+      `${oidOf(name)} = ${identity}::oid and ${hasVersionSql(identity, version)}${bypassesRowSecurity ? ` and not row_security_active(${identity}::oid)` : ''}`,
+  )
+  return `${versionCheck} ${conditions.join(' and ')} then '1' else 'changed' end)::int${clockColumn(tables, clockSql, nowSql)}`
 }

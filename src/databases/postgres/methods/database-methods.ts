@@ -16,13 +16,16 @@
  * because tables with rules reject WITH. A statement that relies on other cached facts, such as the table's checks, also
  * compares a checksum of these facts when it runs.
  *
+ * A call's *shape* is everything but its values that decides the text of its statement. The text is built once for each shape
+ * and version of the table's metadata.
+ *
  * RETURNING cannot refer to the input row that produced a result row. However, the server reads, writes and returns one
  * input row before it reads the next. So the WHERE condition stores each input row's position in a transaction-local
  * setting, and RETURNING reads that setting.
  */
 import type { Row, SqlValue, InternalSelectOptions } from '../../contract.ts'
 import { isRead, type InternalInsertOptions, type SqlCall, type TableCall } from '../../sql/method-call.ts'
-import { nonKeyColumns, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
+import { columnsOf, nonKeyColumns, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
 import { type ColumnType, definitionChecksum, primaryKeyChecksum, type TableMetadata, type TableTypes } from '../catalog/table-metadata.ts'
 import { selectWithoutSkipping } from './concurrent-rows.ts'
 import { oneByOne, splitIntoRuns } from './repeated-keys.ts'
@@ -30,6 +33,7 @@ import { inColumnCollation, groupsOf, mayHaveDuplicateKeys, collateClause } from
 import { withMoneyAsText } from './money.ts'
 import { rawStatement } from './raw-sql.ts'
 import { definitionChanged } from '../../../connections/postgres/errors.ts'
+import { entryOf } from '../../../std/collections/entry-of.ts'
 import { withinSizeLimits } from '../../../connections/postgres/size-limits.ts'
 import { nameLiteral } from '../../../connections/postgres/schema.ts'
 import { readAllReturned, readCount, readRows, type Statement } from './statement.ts'
@@ -41,6 +45,7 @@ import {
   parametersOf,
   type RowSet,
   StatementParts,
+  timesIn,
   valuesOf,
   withPositions,
 } from './statement-parts.ts'
@@ -48,11 +53,15 @@ import { selectionsStatement } from './selections.ts'
 import { columnsIn } from '../../sql/selection-clauses.ts'
 import { Upserts } from './upserts.ts'
 
+/** The maximum number of texts that are kept for one table. */
+const shapesMax = 200
+
 export class DatabaseMethods {
   readonly names: IdentifierQuoter
   readonly #name: string
   readonly #parts: StatementParts
   readonly #upserts: Upserts
+  readonly #built = new WeakMap<TableTypes, Map<string, unknown>>()
 
   constructor(name: string) {
     this.#name = name
@@ -72,15 +81,31 @@ export class DatabaseMethods {
     // A view that has replaced the table may ignore the lock.
     const needsTable = isLockingRead(call) && !metadata.isView
     if (!needsChecksum && !needsTable && statement.needsPrimaryKey !== true) return statement
+    const text = this.#once(metadata.types, `${needsChecksum} ${needsTable} ${statement.text}`, () =>
+      this.#withCheck(statement.text, call.table, metadata, needsChecksum, needsTable),
+    )
+    return { ...statement, text }
+  }
+
+  #withCheck(text: string, table: string, metadata: TableMetadata, needsChecksum: boolean, needsTable: boolean): string {
     const hasDomains = needsChecksum && [...metadata.types.values()].some(({ domainModifier }) => domainModifier !== null)
-    const oid = `${nameLiteral(this.names.table(call.table))}::regclass`
+    const oid = `${nameLiteral(this.names.table(table))}::regclass`
     const [checksum, cached] = needsChecksum
       ? [definitionChecksum(oid, hasDomains, metadata.hasChildren), metadata.checksum]
       : needsTable
         ? [`select relkind = 'v' from pg_class where oid = ${oid}`, 'false']
         : [primaryKeyChecksum(oid), metadata.primaryKeyChecksum]
     const isCurrent = `(1 = (select (case when (${checksum}) = ${cached} then '1' else '${definitionChanged}' end)::int))`
-    return { ...statement, text: statement.text.replace(/^where \(true or .*$/m, (typeGuard) => `${typeGuard} and ${isCurrent}`) }
+    return text.replace(/^where \(true or .*$/m, (typeGuard) => `${typeGuard} and ${isCurrent}`)
+  }
+
+  #once<T>(types: TableTypes, shape: string, build: () => T): T {
+    let built = this.#built.get(types)
+    if (built === undefined || built.size >= shapesMax) {
+      built = new Map()
+      this.#built.set(types, built)
+    }
+    return entryOf(built, shape, build) as T
   }
 
   #unverified(call: TableCall, metadata: TableMetadata): Statement {
@@ -109,32 +134,32 @@ export class DatabaseMethods {
   }
 
   #selectIn(types: TableTypes, table: string, column: string, values: readonly SqlValue[], options: InternalSelectOptions): Statement {
-    const wanted = options.columns === undefined ? '*' : this.names.columns(options.columns)
-    const by = this.names.column(column)
-    const clauses = `${this.#parts.typeGuard(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${selectSuffix(by, options)}`
-    return {
-      text: this.#withoutSkipping(table, clauses, options) ?? `select ${wanted} from ${this.names.table(table)}${clauses}`,
-      values: [valuesOf(values, column, types)],
-      rows: true,
-      read: readRows,
-    }
+    const text = this.#once(types, JSON.stringify(['selectIn', table, column, values.length === 1, options]), () => {
+      const wanted = options.columns === undefined ? '*' : this.names.columns(options.columns)
+      const by = this.names.column(column)
+      const clauses = `${this.#parts.typeGuard(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${selectSuffix(by, options)}${skipClause(options)}`
+      return this.#withoutSkipping(table, clauses, options) ?? `select ${wanted} from ${this.names.table(table)}${clauses}`
+    })
+    return { text, values: [valuesOf(values, column, types)], rows: true, read: readRows }
   }
 
   #selectKeys(types: TableTypes, table: string, keys: readonly Row[], options: InternalSelectOptions): Statement {
-    const { columns, lock } = options
-    const { set, by, where } = this.#keyCondition(types, table, keys)
-    const wanted = columns === undefined ? 't.*' : columns.map((column) => `t.${this.names.column(column)}`).join(', ')
-    const clauses = `${where}${selectSuffix(by, options)}${lock === true ? ' of t' : ''}`
-    return {
-      text: this.#withoutSkipping(table, clauses, options) ?? `select ${wanted} from ${this.names.table(table)} as t${clauses}`,
-      values: set.valuesOf(keys),
-      rows: true,
-      read: readRows,
-    }
+    const shape = JSON.stringify(['selectKeys', table, columnsOf(keys, table, this.#name), keys.length === 1, options])
+    const { set, text } = this.#once(types, shape, () => {
+      const { columns, lock } = options
+      const { set, by, where } = this.#keyCondition(types, table, keys)
+      const wanted = columns === undefined ? 't.*' : columns.map((column) => `t.${this.names.column(column)}`).join(', ')
+      const clauses = `${where}${selectSuffix(by, options)}${lock === true ? ' of t' : ''}${skipClause(options)}`
+      return {
+        set,
+        text: this.#withoutSkipping(table, clauses, options) ?? `select ${wanted} from ${this.names.table(table)} as t${clauses}`,
+      }
+    })
+    return { text, values: set.valuesOf(keys), rows: true, read: readRows }
   }
 
-  #withoutSkipping(table: string, clauses: string, { lock, rowKey, columns }: InternalSelectOptions): string | null {
-    if (lock !== true || rowKey === undefined) return null
+  #withoutSkipping(table: string, clauses: string, { lock, rowKey, columns, skipsLocked }: InternalSelectOptions): string | null {
+    if (lock !== true || rowKey === undefined || skipsLocked === true) return null
     const key = rowKey.map((column) => this.names.column(column))
     return selectWithoutSkipping(this.names.table(table), key, clauses, columns === undefined)
   }
@@ -159,14 +184,20 @@ export class DatabaseMethods {
 
   #insertMany(types: TableTypes, table: string, rows: readonly Row[], { onConflict, returning }: InternalInsertOptions): Statement {
     const { columns, needsChecksum } = this.#parts.writtenColumns(types, table, rows, [], ({ isGenerated }) => isGenerated)
-    const set = this.#parts.toRowSet(types, table, rows, columns)
-    const conflict = onConflict === 'ignore' ? 'on conflict do nothing' : ''
-    const source = returning === undefined ? set.source : withPositions(set)
-    const head = `insert into ${this.names.table(table)} (${set.list}) ${ownIds} ${set.select(source)}${this.#parts.typeGuard(types, table, set.columns)}`
-    const values = set.valuesOf(rows)
-    if (returning === undefined) return { text: `${head}${conflict}`, values, needsChecksum, rows: false, read: readCount }
-    const read = onConflict === 'ignore' ? readRows : readAllReturned(rows, table)
-    return { text: this.#parts.returning(head, conflict, source, returning), values, needsChecksum, rows: true, read }
+    const times = timesIn(rows[0], columns).map((time) => time?.default)
+    const { set, text } = this.#once(
+      types,
+      JSON.stringify(['insert', table, columns, times, rows.length === 1, onConflict, returning]),
+      () => {
+        const set = this.#parts.toRowSet(types, table, rows, columns)
+        const conflict = onConflict === 'ignore' ? 'on conflict do nothing' : ''
+        const source = returning === undefined ? set.source : withPositions(set)
+        const head = `insert into ${this.names.table(table)} (${set.list}) ${ownIds} ${set.select(source)}${this.#parts.typeGuard(types, table, set.columns)}`
+        return { set, text: returning === undefined ? `${head}${conflict}` : this.#parts.returning(head, conflict, source, returning) }
+      },
+    )
+    const read = returning === undefined ? readCount : onConflict === 'ignore' ? readRows : readAllReturned(rows, table)
+    return { text, values: set.valuesOf(rows), needsChecksum, rows: returning !== undefined, read }
   }
 
   #changeMany(metadata: TableMetadata, table: string, key: readonly string[], rows: readonly Row[], mode: 'set' | 'add'): Statement {
@@ -183,20 +214,21 @@ export class DatabaseMethods {
       : mayCollide
         ? splitIntoRuns(metadata, rows, { key, changed: others, added, mayInsert: false })
         : { runs: [rows], mergesRows: false }
-    const set = this.#parts.toRowSet(types, table, rows, columns, split.runs.length === rows.length)
+    const isSingleRow = split.runs.length === rows.length
+    const { set, target, update, where, text } = this.#once(types, JSON.stringify([mode, table, columns, key, isSingleRow]), () => {
+      const set = this.#parts.toRowSet(types, table, rows, columns, isSingleRow)
+      const target = this.names.table(table)
+      const match = key
+        .map(
+          (column) => `t.${this.names.column(column)} = ${set.value(column)}${collateClause(this.#parts.columnType(types, table, column))}`,
+        )
+        .join(' and ')
+      const where = `${this.#parts.typeGuard(types, table, set.columns, key)}and ${match}`
+      const update = `update ${target} as t set ${this.#parts.assignments(others, added, set.value).join(', ')}`
+      return { set, target, update, where, text: `${update}${set.source === null ? '' : ` from ${set.source}`}${where}` }
+    })
     const parameters = { ...parametersOf(set, split), needsChecksum: needsChecksum || split.mergesRows }
-    const target = this.names.table(table)
-    const match = key
-      .map(
-        (column) => `t.${this.names.column(column)} = ${set.value(column)}${collateClause(this.#parts.columnType(types, table, column))}`,
-      )
-      .join(' and ')
-    const where = `${this.#parts.typeGuard(types, table, set.columns, key)}and ${match}`
-    const update = `update ${target} as t set ${this.#parts.assignments(others, added, set.value).join(', ')}`
-    if (!mayCollide || set.source === null) {
-      const from = set.source === null ? '' : ` from ${set.source}`
-      return { text: `${update}${from}${where}`, ...parameters, rows: false, read: readCount }
-    }
+    if (!mayCollide || set.source === null) return { text, ...parameters, rows: false, read: readCount }
     const groups = groupsOf({ table: target, key, rows, types, aliasOf: set.aliasOf }, 'found')
     const selectList = mergedSelectList(set, groups, others, added)
     return {
@@ -232,6 +264,8 @@ function dropsMicroseconds(call: TableCall, types: TableTypes): boolean {
   if ('values' in call) return isCoarseTimestamp(types.get(call.column)) && call.values.some(hasMicroseconds)
   return columnsOfCall(call).some((column) => isCoarseTimestamp(types.get(column)) && call.rows.some((row) => hasMicroseconds(row[column])))
 }
+
+const skipClause = ({ skipsLocked }: InternalSelectOptions): string => (skipsLocked === true ? ' skip locked' : '')
 
 export const columnsOfCall = (call: TableCall): string[] =>
   'rows' in call ? Object.keys(call.rows[0] ?? {}) : 'column' in call ? [call.column] : columnsIn(call.selections[0])

@@ -22,7 +22,7 @@ export function mayHaveDuplicateKeys(key: readonly string[], rows: readonly Row[
     if (rows.some((row) => typeof row[column] === ambiguousType)) return true
   }
   const seen = new Set<string>()
-  for (const row of rows) seen.add(key.map((column) => String(row[column])).join('\0'))
+  for (const row of rows) seen.add(key.length === 1 ? String(row[key[0] as string]) : key.map((column) => String(row[column])).join('\0'))
   return seen.size < rows.length
 }
 

@@ -1,6 +1,8 @@
 /** Converts an app's `sql` templates into PostgreSQL statements, and refuses the statements that an app may not run. */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
+import { versionCheck } from '../../../connections/postgres/errors.ts'
+import { isCatalogQuery } from '../../sql/table-schema.ts'
 import { distinctNames } from '../../../std/text/distinct-names.ts'
 import { firstWordIndex } from '../../../std/text/sql-text.ts'
 import type { Row, SqlValue } from '../../contract.ts'
@@ -29,10 +31,16 @@ type RawStatement = Pick<PipelineStatement, 'text' | 'values' | 'rows' | 'inOrig
   read(result: Omit<Result, 'command'>): Row[]
 }
 
+/** Each batch sends this long text, which is Headrace's own and need not be searched. */
+export const isVersionCheck = ({ parts }: SqlCall): boolean => isCatalogQuery(parts) && parts[0]?.startsWith(versionCheck) === true
+
 export function rawStatement(call: SqlCall, database: string): RawStatement {
   const orm = call.orm === undefined ? undefined : ormOptionsFor('postgres', call.orm, database)
   return {
-    text: orm?.savepoint === undefined ? statementText(partsForArrays(call, call.isCompiled), database) : call.parts.join(''),
+    text:
+      orm?.savepoint === undefined && !isVersionCheck(call)
+        ? statementText(partsForArrays(call, call.isCompiled), database)
+        : call.parts.join(''),
     values: call.values.map((value, index) => {
       const where = `parameter ${index + 1}`
       return isList(value) ? arrayOf(value, where) : toParameter(value, where)

@@ -98,10 +98,10 @@ export class StatementParts {
     const indexOf = (column: string): number => positions.get(column) ?? -1
     const aliasOf = (column: string): string => `c${indexOf(column)}`
     // The parameter of a column with rising times has their offsets. The floors follow the parameters of all columns.
-    const timeOf = (column: string, row = rows[0]): RisingTime | null => (row?.[column] instanceof RisingTime ? row[column] : null)
-    const timed = columns.filter((column) => timeOf(column) !== null)
+    const times = timesIn(rows[0], columns)
+    const timed = columns.filter((_, index) => times[index] !== null)
     const value = (column: string): string => {
-      const time = timeOf(column)
+      const time = times[indexOf(column)] ?? null
       if (time !== null) {
         const offset = isSingleRow ? `$${indexOf(column) + 1}::bigint` : `s.${aliasOf(column)}`
         return risingTimeSql(time, `$${columns.length + timed.indexOf(column) + 1}`, offset)
@@ -121,10 +121,10 @@ export class StatementParts {
       numbered: `unnest(${arrays}) with ordinality as u (${names}, nth)`,
       valuesOf: (run) => [
         ...columns.map((column) => {
-          const values = timed.includes(column) ? run.map((row) => timeOf(column, row)?.offsetUs) : run.map((row) => row[column])
+          const values = timed.includes(column) ? run.map((row) => timeIn(row, column)?.offsetUs) : run.map((row) => row[column])
           return valuesOf(values, column, types, isSingleRow)
         }),
-        ...timed.map((column) => timeOf(column)?.floorText ?? null),
+        ...timed.map((column) => timeIn(run[0], column)?.floorText ?? null),
       ],
       aliasOf,
       value,
@@ -152,6 +152,12 @@ export class StatementParts {
   }
 }
 
+const timeIn = (row: Row | undefined, column: string): RisingTime | null => (row?.[column] instanceof RisingTime ? row[column] : null)
+
+export const timesIn = (row: Row | undefined, columns: readonly string[]): (RisingTime | null)[] =>
+  columns.map((column) => timeIn(row, column))
+
+/** It keeps none of the rows, so it serves all calls with the same columns and time defaults. */
 export interface RowSet {
   readonly columns: readonly string[]
   /** The quoted column names, separated by commas. */

@@ -28,26 +28,26 @@ export function asText(value: SqlValue | undefined, column: string, keepsMicrose
   return value
 }
 
-// biome-ignore lint/suspicious/noControlCharactersInRegex: they are what is looked for.
-const controlCharacter = /[\x00-\x1f]/
 const escapedCharacters = /["\\]/g
+/** Matches the escapes of JSON that an array literal lacks, and also the same letters after an escaped backslash. */
+const jsonOnlyEscape = /\\[bfnrtu]/
 
-/**
- * Quotes a string as an array element. JSON uses the same quoting except for control characters, so most strings need
- * only one native call to `JSON.stringify`.
- */
-const quoted = (value: string): string =>
-  controlCharacter.test(value) ? `"${value.replace(escapedCharacters, '\\$&')}"` : JSON.stringify(value)
+const isLikeJson = (value: unknown): boolean => typeof value === 'string' || Number.isFinite(value)
 
 /** Encodes values as a PostgreSQL array literal. https://www.postgresql.org/docs/current/arrays.html#ARRAYS-IO */
-export function arrayOf(values: Iterable<SqlValue | undefined>, column: string, keepsMicroseconds = true): string {
-  let list = ''
-  for (const value of values) {
-    const valueText = asText(value, column, keepsMicroseconds)
-    const item = valueText === null ? 'NULL' : typeof value === 'number' || typeof value === 'bigint' ? valueText : quoted(valueText)
-    list += list === '' ? item : `,${item}`
-  }
-  return `{${list}}`
+export function arrayOf(values: readonly (SqlValue | undefined)[], column: string, keepsMicroseconds = true): string {
+  // Most arrays differ from their JSON only in the brackets. A string that cannot be stored has a `\u` escape there.
+  const json = values.findIndex((value) => !isLikeJson(value)) < 0 ? JSON.stringify(values) : null
+  if (json !== null && !jsonOnlyEscape.test(json)) return `{${json.slice(1, -1)}}`
+  const items = Array.from(values, (value) => {
+    const text = asText(value, column, keepsMicroseconds)
+    return text === null
+      ? 'NULL'
+      : typeof value === 'number' || typeof value === 'bigint'
+        ? text
+        : `"${text.replace(escapedCharacters, '\\$&')}"`
+  })
+  return `{${items.join(',')}}`
 }
 
 const plainLiteral = /^[A-Za-z0-9_.:/@ -]*$/

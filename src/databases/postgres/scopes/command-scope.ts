@@ -12,6 +12,7 @@ import { isCatalogQuery, mentionedIn } from '../../sql/table-schema.ts'
 import { isRead, type MethodCall, type TableCall } from '../../sql/method-call.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
 import { hiddenTableCheckSql } from '../catalog/time-defaults.ts'
+import { isVersionCheck } from '../methods/raw-sql.ts'
 import { cachedPart } from '../system-tables/statements.ts'
 import { deferredCheck, restoreImmediate } from './deferred-check.ts'
 import { callsLastId, discardLastIds } from './last-ids.ts'
@@ -134,8 +135,8 @@ export class CommandScope {
       triggers.invalidate()
       return { before, after: [triggers.query] }
     }
-    if (call.method === 'sql' && isCatalogQuery(call.parts) && call.parts[0]?.startsWith(versionCheck) === true) {
-      this.#versionChecks.add(call.parts[0])
+    if (call.method === 'sql' && isVersionCheck(call)) {
+      this.#versionChecks.add(call.parts[0] as string)
       this.#hasUnverifiedCall = false
     }
     if (call.method === 'sql' && (isCatalogQuery(call.parts) || isLockStatement(call.parts))) return { before, after: none }

@@ -30,5 +30,5 @@ export const temporaryTablesGuard: PipelineStatement = {
     then 'a command that writes a temporary table must commit alone' else '1' end)::int`,
   values: [],
   cacheable: true,
-  rows: true,
+  rows: false,
 }

@@ -14,12 +14,9 @@ export const uncachedPart = (text: string): PipelineStatement => ({ text, values
  * Makes the current transaction's commit wait for the disk. Every transaction runs this statement, because a reload of
  * the server configuration also changes `synchronous_commit` in open sessions.
  */
-export const syncCommitPart: PipelineStatement = {
-  text: "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)",
-  values: [],
-  cacheable: true,
-  rows: true,
-}
+export const syncCommitPart = cachedPart(
+  "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)",
+)
 
 /**
  * Returns the name under which a branch is prepared. The name must be unique in the PostgreSQL cluster. Several

@@ -1,0 +1,74 @@
+/**
+ * Predicts the rows that a handler will `get` next, so that the first wave can *prefetch* them. A read is predicted if one rule
+ * explains its key in the last two samples of the command: each key column has the value of a field of the submitted command, or
+ * has stayed the same. A prefetch skips missing and locked rows, so a wrong prediction only locks a free row until the commit.
+ */
+import type { Row, SqlValue } from '../../databases/contract.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
+import type { BoundTable } from './bound-table.ts'
+import type { Lookup } from './lookups.ts'
+import type { SpeculativeRun } from './speculative-handler-run.ts'
+
+type Source = (submitted: unknown) => unknown
+
+interface Sample {
+  readonly submitted: unknown
+  /** For each read, the source of each key column, or null if the read is not predicted. */
+  readonly reads: readonly { readonly lookup: Lookup; readonly lockCount: number; readonly sources: readonly Source[] | null }[]
+}
+
+const readsMax = 16
+
+/** Getters belong to the app, and must run only inside its handlers. */
+const fieldOf = (value: unknown, name: string): unknown => Object.getOwnPropertyDescriptor(Object(value), name)?.value
+
+/** Returns the sources that have this value, among the fields of `object` and `depth` levels of their fields. */
+function sourcesOf(value: unknown, object: unknown, depth: number): Source[] {
+  if (typeof object !== 'object' || object === null || Array.isArray(object) || ArrayBuffer.isView(object)) return []
+  return Object.keys(object).flatMap((name) => {
+    const field = fieldOf(object, name)
+    const inner = field === value ? [(each: unknown) => each] : depth > 0 ? sourcesOf(value, field, depth - 1) : []
+    return inner.map((source) => (each: unknown) => source(fieldOf(each, name)))
+  })
+}
+
+/** Only PostgreSQL reads several tables in one round trip. Above `read committed`, even a lock that is not needed can fail. */
+const mayPrefetch = ({ catalog, isWritable, isSerializable, spansDatabases }: BoundTable): boolean =>
+  catalog.skipsLockedRows === true && isWritable && !isSerializable && !spansDatabases
+
+export class Predictions {
+  readonly #samples = new Map<unknown, Sample>()
+
+  /** Takes a run whose result counts as the next sample of its command. */
+  learn({ command, submitted, reads: all }: SpeculativeRun): void {
+    const last = this.#samples.get(command.definition)
+    const reads = all.slice(0, readsMax).map(({ lookup, lookup: { kind, table, where }, lockCount, found }, index) => {
+      const earlier = last?.reads[index]?.lookup
+      if (index === 0 || kind !== 'get' || found === null || earlier?.table !== table || !mayPrefetch(table))
+        return { lookup, lockCount, sources: null }
+      const sources = table.key.map((column) =>
+        [...sourcesOf(where[column], submitted, 1), () => where[column]].find((each) => each(last?.submitted) === earlier.where[column]),
+      )
+      return { lookup, lockCount, sources: sources.includes(undefined) ? null : (sources as Source[]) }
+    })
+    this.#samples.set(command.definition, { submitted, reads })
+  }
+
+  /** Passes the run's next reads to `prefetch`. Reads after a further lock are left out, because they could overtake that lock. */
+  predict({ command, submitted, reads }: SpeculativeRun, prefetch: (table: BoundTable, where: Row) => void): void {
+    const later = this.#samples.get(command.definition)?.reads.slice(reads.length) ?? []
+    for (const { lookup, lockCount, sources } of later) {
+      if (lockCount !== later[0]?.lockCount) return
+      const values = sources?.map((source) => source(submitted))
+      if (values?.every((value) => typeof value === 'string' || typeof value === 'number') !== true) continue
+      const where: Record<string, SqlValue> = {}
+      for (const [at, column] of lookup.table.key.entries()) where[column] = values[at] as SqlValue
+      prefetch(lookup.table, where)
+    }
+  }
+}
+
+const byTables = new WeakMap<object, Predictions>()
+
+/** The predictions last as long as the `BoundTables` that they refer to, and so end with any failure. */
+export const predictionsOf = (tables: object): Predictions => entryOf(byTables, tables, () => new Predictions())
