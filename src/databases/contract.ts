@@ -42,14 +42,14 @@ export interface SelectOptions {
  * - `rowKey`: the columns that identify a row. A locking read then repeats or fails with 'row-locked' rather than miss a row that
  *   another transaction replaces by DELETE and INSERT. With `columns`, its result is not defined.
  * - `waitsForWriters`: on MySQL, a read without `lock` takes shared locks, so that it waits for uncommitted rows.
- * - `skipsLocked`: on PostgreSQL, a locking read leaves out the rows that another transaction has locked.
+ * - `isPrefetch`: no handler has asked for the rows yet. The read may miss a replaced row.
  */
 export type InternalSelectOptions = SelectOptions & {
   readonly keepsKeys?: boolean
   readonly limit?: number | undefined
   readonly rowKey?: readonly string[]
   readonly waitsForWriters?: boolean
-  readonly skipsLocked?: boolean
+  readonly isPrefetch?: boolean
 }
 
 export interface InsertOptions {

@@ -208,8 +208,8 @@ export interface TableCatalog {
   readonly hidesChildTables?: boolean
   /** True if an ascending order puts nulls last, and a descending order puts them first. */
   readonly sortsNullsLast?: boolean
-  /** True if `selectIn` supports the option `skipsLocked`. */
-  readonly skipsLockedRows?: boolean
+  /** True if reads of several tables share a round trip, so that it pays to read predicted rows early. */
+  readonly prefetches?: boolean
   /**
    * Returns true if an UPDATE or DELETE by this key misses a row that another transaction replaces by DELETE and INSERT.
    * Such a write is preceded by a locking read with the option `rowKey`.

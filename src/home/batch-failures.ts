@@ -209,7 +209,7 @@ function recordFailedCall(error: unknown, method: keyof Database, args: readonly
   // Record only the first call for each error. Calls that were queued behind the failed call may be rejected with the same error object.
   if (!HeadraceError.is(error) || !(isConflict(error) || isRefusedStatement(error)) || failedCalls.has(error)) return
   // No handler has asked for the rows of a prefetch, so the next attempt must not wait for them.
-  if (method === 'selectIn' && (args[3] as InternalSelectOptions | undefined)?.skipsLocked === true) return
+  if (method === 'selectIn' && (args[3] as InternalSelectOptions | undefined)?.isPrefetch === true) return
   if (method !== 'run') failedCalls.set(error, { method, args })
   else {
     const { parts, values } = templateOf(args[0] as CompiledQuery)

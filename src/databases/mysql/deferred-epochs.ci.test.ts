@@ -2,8 +2,9 @@
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, codeOf } from '../../../test/support/apps.ts'
-import { openDatabase } from '../../../test/support/tables.ts'
+import { openDatabase, startSteps } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { accept, type Row, table } from '../../index.ts'
 import type { InternalPartitionEpoch, ParticipantHandle } from '../participant-contract.ts'
 import { newGid } from '../test-support/engines.ts'
 
@@ -49,5 +50,21 @@ describe.skipIf(missing !== null)(`a deferred check of the epochs${skipSuffix(mi
     await blocked.abort()
     await first.commit()
     expect(await runExternal('select * from item')).toEqual([{ id: 1 }])
+  })
+
+  it('blames no command if it times out with a statement that no handler has sent', async () => {
+    const { handle, runExternal } = await openDatabase('mariadb', 'create table item (id int primary key)')
+    const { batch } = await startSteps({ items: table<Row>(handle, 'item').key('id') }, { statementTimeoutMs: 500 })
+    await runExternal('lock tables headrace_epoch read')
+    const results = batch(() => accept('done'))
+    const waiting = "select query_id from information_schema.processlist where db = database() and state like 'Waiting for table%'"
+    const attempts = new Set<unknown>()
+    const countAttempts = async () => {
+      for (const row of await runExternal(waiting)) attempts.add(row['query_id'])
+      return attempts.size
+    }
+    await expect.poll(countAttempts).toBeGreaterThan(1)
+    await runExternal('unlock tables')
+    expect(await results).toEqual(['done'])
   })
 })

@@ -43,7 +43,7 @@ export const checkSelectOptions = createOptionsCheck('selectIn()', { columns: co
   'rowKey',
   'selections',
   'waitsForWriters',
-  'skipsLocked',
+  'isPrefetch',
 ])
 export const checkInsertOptions = createOptionsCheck('insertMany()', { onConflict, returning: columnList }, ['schema'])
 export const checkUpsertOptions = createOptionsCheck('upsertMany()', { add: columnList, insertOnly: columnList, returning: columnList }, [

@@ -166,9 +166,9 @@ async function applyPart(
       } else if (violation !== null && ready.length > 1) {
         mustIsolate = !context.violations.guard(ready, violation)
       } else {
-        // If BEGIN was not sent in advance, an unresponsive connection first shows up as an error in a handler's first read. In
-        // that case, retry the whole batch instead of splitting it to find a failing command.
-        mustIsolate = !(mayDefer && isInstance(error, HandlerFailed) && ready.every(isBatchedWithTables))
+        // If BEGIN was not sent in advance, its failure first shows up as an error of any later statement. In that case, retry the
+        // whole batch instead of splitting it to find a failing command.
+        mustIsolate = !(mayDefer && violation === null && ready.every(isBatchedWithTables))
       }
 
       if (!mustIsolate) continue

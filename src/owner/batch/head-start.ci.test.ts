@@ -8,6 +8,7 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
 import { startRelay } from '../../connections/postgres/test-support/relay.ts'
+import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
 import { serverMissing } from '../../dev-servers/test-support/servers.ts'
 import { accept, command, defineApp, table } from '../../index.ts'
 
@@ -160,6 +161,8 @@ describe.skipIf(missing !== null)(`the next batch${skipSuffix(missing)}`, { time
 
   it('gives way to an operator', async () => {
     const { app, relay, runs, overlap } = await start()
+    const described = vi.spyOn(tableCatalog, 'describe')
+    onTestFinished(() => described.mockRestore())
     const results = await overlap({})
     await expect.poll(relay.sentBehind).toContain('begin')
     const dropped = app.deadLetters.drop(999).catch(() => 'not found')
@@ -168,6 +171,7 @@ describe.skipIf(missing !== null)(`the next batch${skipSuffix(missing)}`, { time
     await dropped
     expect(await Promise.all(results)).toEqual([2, 3])
     expect(runs).toEqual(['warm', 'first', 'second', 'second'])
+    expect(described).not.toHaveBeenCalled()
   })
 
   it('runs a hanging handler once, and does not count the wait for the commit against it', async () => {

@@ -72,8 +72,8 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     await applyTogether(attempt, commands, layout, segment, attempt.mayDefer && !contention.isActive)
     if (layout.isReusable) schemas.left.set(names, layout)
   } catch (error) {
-    // A locked table has not changed yet, and reading its schema would wait for the lock.
-    if (!isRowLocked(batch.failure)) schemas.clear()
+    // Reading a schema may wait for a lock. Neither a lock conflict nor a discarded head start shows that a table has changed.
+    if (!isRowLocked(batch.failure) && (layout !== undefined || attempt.awaitTurn === undefined)) schemas.clear()
     for (const times of layout?.insertTimes ?? []) times.undo()
     throw error
   }
@@ -246,7 +246,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
   return {
     timeoutMs,
     costs: attempt.costs,
-    predictions: predictionsOf(layout),
+    predictions: attempt.mayDefer && !attempt.contention.isActive ? predictionsOf(layout) : null,
     timeoutMsOf,
     roundTrip,
     checkDeferred: async () => batch.endScope?.(false),

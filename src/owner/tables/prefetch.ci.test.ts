@@ -68,31 +68,27 @@ describe.skipIf(missing !== null)(`a handler that awaits one row after the other
     ])
   })
 
-  it('does not wait for a locked row that it turns out not to need', async () => {
-    const { order, runExternal } = await start()
-    await runExternal('begin; select from wallet for update')
-    expect(await order('none', 3)).toEqual(['sold-out', 1])
-    await runExternal('commit')
-  })
-
-  it('does not wait for a locked table that it turns out not to need', async () => {
-    const { order, runExternal } = await start()
-    await runExternal('begin; lock table wallet')
-    expect((await order('none', 3))[0]).toBe('sold-out')
-    await runExternal('commit')
-  })
+  it.each(['select from wallet for update', 'lock table wallet'])(
+    'does not keep waiting for rows that it never needs, after %s',
+    async (lock) => {
+      const { order, runExternal } = await start()
+      await runExternal(`begin; ${lock}`)
+      expect((await order('none', 3))[0]).toBe('sold-out')
+      await runExternal('commit')
+    },
+  )
 
   it('takes no lock ahead of one that it may have to wait for', async () => {
     const { order } = await start(true)
     expect(await order('a', 3)).toEqual([29, 2])
   })
 
-  it('does not take a locked row for a missing one', async () => {
+  it('waits for a locked row before it locks the rows with higher keys', async () => {
     const { order, runExternal } = await start()
     await runExternal('begin; update wallet set balance = 500 where id = 3')
     const ordered = order('a', 3)
     await expect.poll(() => runExternal('select from pg_locks where pg_backend_pid() = any(pg_blocking_pids(pid))')).not.toEqual([])
-    await runExternal('commit')
+    await runExternal('select from wallet where id = 9 for update nowait; commit')
     expect((await ordered)[0]).toBe(499)
   })
 

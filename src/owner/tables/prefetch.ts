@@ -1,7 +1,8 @@
 /**
  * Predicts the rows that a handler will `get` next, so that the first wave can *prefetch* them. A read is predicted if one rule
  * explains its key in the last two samples of the command: each key column has the value of a field of the submitted command, or
- * has stayed the same. A prefetch skips missing and locked rows, so a wrong prediction only locks a free row until the commit.
+ * has stayed the same. A prefetch takes the locks that the next wave would take, in the same order. It is made only in a batch's
+ * first attempt, with its short wait for locks. So a wrong prediction costs at most that wait and one retry, which has no predictions.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
@@ -32,9 +33,9 @@ function sourcesOf(value: unknown, object: unknown, depth: number): Source[] {
   })
 }
 
-/** Only PostgreSQL reads several tables in one round trip. Above `read committed`, even a lock that is not needed can fail. */
-const mayPrefetch = ({ catalog, isWritable, isSerializable, spansDatabases }: BoundTable): boolean =>
-  catalog.skipsLockedRows === true && isWritable && !isSerializable && !spansDatabases
+/** Above `read committed`, or under a policy, even a read that is not needed can fail. */
+const mayPrefetch = ({ catalog, schema, isWritable, isSerializable, spansDatabases }: BoundTable): boolean =>
+  catalog.prefetches === true && isWritable && !isSerializable && !spansDatabases && schema.hasRowSecurity !== true
 
 export class Predictions {
   readonly #samples = new Map<unknown, Sample>()

@@ -284,10 +284,10 @@ export function select(
   wheres: readonly Row[],
   limit?: number,
   waitsForWriters = false,
-  skipsLocked = false,
+  isPrefetch = false,
 ): Promise<Row[]> {
   const { database, schema, key, isWritable } = table
-  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key, waitsForWriters, skipsLocked }
+  const options: InternalSelectOptions = { lock: isWritable, keepsKeys: true, limit, rowKey: key, waitsForWriters, isPrefetch }
   return database.selectIn(schema.name, ...asArguments(Object.keys(wheres[0] ?? {}), wheres), options)
 }
 

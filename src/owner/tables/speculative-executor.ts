@@ -49,7 +49,7 @@ const blockingMsMax = 50
 
 export interface SegmentHost {
   readonly costs: CostAccounting
-  readonly predictions: Predictions
+  readonly predictions: Predictions | null
   /** The longest timeout of the commands. */
   readonly timeoutMs: number
   timeoutMsOf(command: Command): number
@@ -154,7 +154,7 @@ export class TableSegment {
         host.mustRunAlone(command, run.fallback)
         return index
       }
-      if (!sampled.has(command.definition)) host.predictions.learn(run)
+      if (!sampled.has(command.definition)) host.predictions?.learn(run)
       sampled.add(command.definition)
       if (tookOtherPath) await this.#speculateAgain(commands, runs, index + 1)
     }
@@ -226,7 +226,7 @@ export class TableSegment {
         const reading = active.filter((run) => run.hasPendingReads)
         const isWave = reading.length > 0
         if (this.cache.waves === 0 && !this.cache.isValidating && isWave)
-          for (const run of reading) host.predictions.predict(run, this.cache.prefetch)
+          for (const run of reading) host.predictions?.predict(run, this.cache.prefetch)
         if (mayShare && isWave && this.cache.hasRequestedSelections) {
           mayShare = false
           // Neither the time nor a timeout of the later handlers may affect this one.

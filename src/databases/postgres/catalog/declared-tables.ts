@@ -265,7 +265,7 @@ export const withoutNameChecks = (sql: string): string => sql.replace(/to_regcla
 
 export const tableCatalog: TableCatalog = {
   sortsNullsLast: true,
-  skipsLockedRows: true,
+  prefetches: true,
   missesReplacedRows: ({ isLockable }) => isLockable === true,
 
   awaitPrepared: (database, tables) => runQuery(database, awaitPreparedSql(tables)),

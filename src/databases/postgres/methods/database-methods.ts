@@ -137,7 +137,7 @@ export class DatabaseMethods {
     const text = this.#once(types, JSON.stringify(['selectIn', table, column, values.length === 1, options]), () => {
       const wanted = options.columns === undefined ? '*' : this.names.columns(options.columns)
       const by = this.names.column(column)
-      const clauses = `${this.#parts.typeGuard(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${selectSuffix(by, options)}${skipClause(options)}`
+      const clauses = `${this.#parts.typeGuard(types, table, [column])}and ${by} ${this.#isOneOf(types, table, column, values)}${selectSuffix(by, options)}`
       return this.#withoutSkipping(table, clauses, options) ?? `select ${wanted} from ${this.names.table(table)}${clauses}`
     })
     return { text, values: [valuesOf(values, column, types)], rows: true, read: readRows }
@@ -149,7 +149,7 @@ export class DatabaseMethods {
       const { columns, lock } = options
       const { set, by, where } = this.#keyCondition(types, table, keys)
       const wanted = columns === undefined ? 't.*' : columns.map((column) => `t.${this.names.column(column)}`).join(', ')
-      const clauses = `${where}${selectSuffix(by, options)}${lock === true ? ' of t' : ''}${skipClause(options)}`
+      const clauses = `${where}${selectSuffix(by, options)}${lock === true ? ' of t' : ''}`
       return {
         set,
         text: this.#withoutSkipping(table, clauses, options) ?? `select ${wanted} from ${this.names.table(table)} as t${clauses}`,
@@ -158,8 +158,8 @@ export class DatabaseMethods {
     return { text, values: set.valuesOf(keys), rows: true, read: readRows }
   }
 
-  #withoutSkipping(table: string, clauses: string, { lock, rowKey, columns, skipsLocked }: InternalSelectOptions): string | null {
-    if (lock !== true || rowKey === undefined || skipsLocked === true) return null
+  #withoutSkipping(table: string, clauses: string, { lock, rowKey, columns, isPrefetch }: InternalSelectOptions): string | null {
+    if (lock !== true || rowKey === undefined || isPrefetch === true) return null
     const key = rowKey.map((column) => this.names.column(column))
     return selectWithoutSkipping(this.names.table(table), key, clauses, columns === undefined)
   }
@@ -264,8 +264,6 @@ function dropsMicroseconds(call: TableCall, types: TableTypes): boolean {
   if ('values' in call) return isCoarseTimestamp(types.get(call.column)) && call.values.some(hasMicroseconds)
   return columnsOfCall(call).some((column) => isCoarseTimestamp(types.get(column)) && call.rows.some((row) => hasMicroseconds(row[column])))
 }
-
-const skipClause = ({ skipsLocked }: InternalSelectOptions): string => (skipsLocked === true ? ' skip locked' : '')
 
 export const columnsOfCall = (call: TableCall): string[] =>
   'rows' in call ? Object.keys(call.rows[0] ?? {}) : 'column' in call ? [call.column] : columnsIn(call.selections[0])
