@@ -79,6 +79,7 @@ interface SharedBatchState {
    * it.
    */
   mayDefer: boolean
+  hasFreeRetry: boolean
 }
 
 export async function applyCommands(context: ApplyContext, commands: readonly Command[], origin: BatchOrigin): Promise<void> {
@@ -93,13 +94,7 @@ export async function applyCommands(context: ApplyContext, commands: readonly Co
     const retryDecision = decideUnapplicable(command) ?? (error === null ? null : decideRetry(command, error, context.limits))
     if (retryDecision !== null) doomed.push(retryDecision)
   }
-  const shared: SharedBatchState = {
-    context,
-    mustWait,
-    blocked,
-    toPostpone: new Set(),
-    mayDefer: true,
-  }
+  const shared: SharedBatchState = { context, mustWait, blocked, toPostpone: new Set(), mayDefer: true, hasFreeRetry: true }
   await applyPart(shared, withoutFailed(commands, doomed), doomed, new Outage(context))
 }
 
@@ -166,9 +161,9 @@ async function applyPart(
       } else if (violation !== null && ready.length > 1) {
         mustIsolate = !context.violations.guard(ready, violation)
       } else {
-        // If BEGIN was not sent in advance, its failure first shows up as an error of any later statement. In that case, retry the
-        // whole batch instead of splitting it to find a failing command.
-        mustIsolate = !(mayDefer && violation === null && ready.every(isBatchedWithTables))
+        // A deferred BEGIN or an outdated schema shows up as an error of any statement. So the first such error blames no command.
+        mustIsolate = !(shared.hasFreeRetry && violation === null && ready.every(isBatchedWithTables))
+        shared.hasFreeRetry = false
       }
 
       if (!mustIsolate) continue

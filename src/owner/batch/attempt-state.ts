@@ -57,6 +57,9 @@ export class SegmentSplit extends Error {
   }
 }
 
+/** Ends a head start that does not get its turn. */
+export const discarded = new Error('A head start was discarded')
+
 export interface HandlerContext {
   readonly limits: Limits
   readonly commands: ReadonlyMap<string, AnyCommand>

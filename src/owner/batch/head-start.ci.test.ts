@@ -47,7 +47,8 @@ async function startHoldingRelay(targetUrl: string) {
   }
 }
 
-const schema = `create table counter_limit (id integer primary key);
+const schema = `create table receipt (id serial primary key);
+  create table counter_limit (id integer primary key);
   create table counter (id text primary key, n integer not null);
   insert into counter values ('a', 0);
   create table entry (name text primary key, n integer not null, mark integer check (mark <> 1), late integer references counter_limit deferrable initially deferred)`
@@ -65,14 +66,16 @@ async function start({ inventsIds = false, hasSecondDatabase = false, handlerTim
     key: () => 'a',
     retries: 0,
     tables: {
+      receipt: table<{ id: number }>(handle, 'receipt').key('id'),
       counter: table<{ id: string; n: number }>(handle, 'counter').key('id'),
       entry: table<{ name: string; n: number; mark: number | null; late: number | null }>(handle, 'entry').key('name'),
     },
-    async run({ input: { name, mark = null, late = null, seen }, tables: { counter, entry } }) {
+    async run({ input: { name, mark = null, late = null, seen }, tables: { counter, entry, receipt } }) {
       runs.push(name)
       if (name === 'hangs') await new Promise(() => {})
       seen.push(1)
       const n = ((await counter.get('a'))?.n ?? 0) + seen.length
+      if (name === 'numbered') await receipt.nextId()
       counter.update('a', { n })
       entry.insert({ name, n, mark, late })
       if (name === 'first') await beforeFirstReturns()
@@ -157,6 +160,15 @@ describe.skipIf(missing !== null)(`the next batch${skipSuffix(missing)}`, { time
       [2, 2],
       ['warm 1', 'first 2'],
     ])
+  })
+
+  it('is not blamed for a schema that has changed during its head start', async () => {
+    const { relay, overlap, runExternal } = await start()
+    const results = await overlap({}, { name: 'numbered' })
+    await expect.poll(relay.sentBehind).toContain('begin')
+    await runExternal('alter sequence receipt_id_seq rename to receipt_numbers')
+    relay.release()
+    expect(await Promise.all(results)).toEqual([2, 3])
   })
 
   it('gives way to an operator', async () => {

@@ -8,14 +8,12 @@
  * finish or discard it first. After a failure before the turn, the commands are applied as if the attempt had never begun.
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import type { Command } from '../command.ts'
+import { discarded } from './attempt-state.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
 import { isBatchedWithTables } from './split-into-segments.ts'
-
-const discarded = new HeadraceError('transaction-closed', 'The batch was begun behind a commit, and is discarded.')
 
 export class HeadStart {
   #attempt: { commands: readonly Command[]; turn: Deferred<boolean>; result: Promise<BatchResult | null> } | null = null

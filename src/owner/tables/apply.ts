@@ -14,6 +14,7 @@ import { splitAtViolation } from '../failures/constraint-violations.ts'
 import {
   type AttemptState,
   callHandler,
+  discarded,
   discardResult,
   endScope,
   inputForHandler,
@@ -72,8 +73,8 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     await applyTogether(attempt, commands, layout, segment, attempt.mayDefer && !contention.isActive)
     if (layout.isReusable) schemas.left.set(names, layout)
   } catch (error) {
-    // Reading a schema may wait for a lock. Neither a lock conflict nor a discarded head start shows that a table has changed.
-    if (!isRowLocked(batch.failure) && (layout !== undefined || attempt.awaitTurn === undefined)) schemas.clear()
+    // Reading a schema may wait for a lock. If a table has changed after all, the batch still has its free retry (`batch/apply.ts`).
+    if (error !== discarded && !(attempt.mayDefer && isRowLocked(batch.failure))) schemas.clear()
     for (const times of layout?.insertTimes ?? []) times.undo()
     throw error
   }

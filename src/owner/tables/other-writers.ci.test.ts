@@ -88,6 +88,26 @@ it.skipIf(serverMissing('postgres') !== null).each([1, 2])(
   },
 )
 
+it.skipIf(serverMissing('postgres') !== null)('blames no command for a migration that it has waited for', { timeout: 60_000 }, async () => {
+  const { handle, runExternal } = await openDatabase('postgres', 'create table entry (id serial primary key)')
+  const shop = await startSteps({ entry: table<{ id: number }>(handle, 'entry').key('id') })
+  const book: Step = async ({ entry }) => {
+    await entry.get(1)
+    return accept(await entry.nextId())
+  }
+  await shop.batch(book)
+  await runExternal('begin; lock table entry; alter sequence entry_id_seq rename to numbers')
+  const results = shop.batch(book)
+  const waits = new Set<unknown>()
+  const countWaits = async (): Promise<number> => {
+    for (const { at } of await runExternal(waitingOnPostgres.replace('select', 'select virtualtransaction as at'))) waits.add(at)
+    return waits.size
+  }
+  await expect.poll(countWaits, { interval: 2 }).toBeGreaterThan(1)
+  await runExternal('commit')
+  expect(await results).toEqual([2])
+})
+
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
   describe.skipIf(missing !== null)(`a command${skipSuffix(missing)}`, { timeout: 60_000 }, () => {

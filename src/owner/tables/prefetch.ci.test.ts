@@ -83,6 +83,17 @@ describe.skipIf(missing !== null)(`a handler that awaits one row after the other
     expect(await order('a', 3)).toEqual([29, 2])
   })
 
+  it('gets no row early that belongs in one statement with a row that is not predicted', async () => {
+    const { order, runExternal } = await start()
+    await runExternal("update item set seller = 2 where id = 'a'")
+    await order('a', 3)
+    await runExternal('begin; select from wallet where id = 2 for update')
+    const ordered = order('a', 4)
+    await expect.poll(() => runExternal('select from pg_locks where pg_backend_pid() = any(pg_blocking_pids(pid))')).not.toEqual([])
+    await runExternal('select from wallet where id = 4 for update nowait; commit')
+    expect((await ordered)[0]).toBe(39)
+  })
+
   it('waits for a locked row before it locks the rows with higher keys', async () => {
     const { order, runExternal } = await start()
     await runExternal('begin; update wallet set balance = 500 where id = 3')

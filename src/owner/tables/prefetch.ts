@@ -43,7 +43,7 @@ export class Predictions {
   /** Takes a run whose result counts as the next sample of its command. */
   learn({ command, submitted, reads: all }: SpeculativeRun): void {
     const last = this.#samples.get(command.definition)
-    const reads = all.slice(0, readsMax).map(({ lookup, lookup: { kind, table, where }, lockCount, found }, index) => {
+    const reads = (all.length > readsMax ? [] : all).map(({ lookup, lookup: { kind, table, where }, lockCount, found }, index) => {
       const earlier = last?.reads[index]?.lookup
       if (index === 0 || kind !== 'get' || found === null || earlier?.table !== table || !mayPrefetch(table))
         return { lookup, lockCount, sources: null }
@@ -55,15 +55,15 @@ export class Predictions {
     this.#samples.set(command.definition, { submitted, reads })
   }
 
-  /** Passes the run's next reads to `prefetch`. Reads after a further lock are left out, because they could overtake that lock. */
+  /** Passes the run's next reads to `prefetch`, but none that could overtake a lock: those after it, or beside one that is not predicted. */
   predict({ command, submitted, reads }: SpeculativeRun, prefetch: (table: BoundTable, where: Row) => void): void {
     const later = this.#samples.get(command.definition)?.reads.slice(reads.length) ?? []
-    for (const { lookup, lockCount, sources } of later) {
-      if (lockCount !== later[0]?.lockCount) return
-      const values = sources?.map((source) => source(submitted))
-      if (values?.every((value) => typeof value === 'string' || typeof value === 'number') !== true) continue
+    const next = later.filter(({ lookup, lockCount }) => lockCount === later[0]?.lockCount && lookup.table.isWritable)
+    const keys = next.map(({ sources }) => sources?.map((source) => source(submitted)))
+    if (!keys.every((key) => key?.every((value) => typeof value === 'string' || typeof value === 'number'))) return
+    for (const [index, { lookup }] of next.entries()) {
       const where: Record<string, SqlValue> = {}
-      for (const [at, column] of lookup.table.key.entries()) where[column] = values[at] as SqlValue
+      for (const [at, column] of lookup.table.key.entries()) where[column] = keys[index]?.[at] as SqlValue
       prefetch(lookup.table, where)
     }
   }

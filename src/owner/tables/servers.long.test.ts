@@ -126,9 +126,9 @@ describe.skipIf(noPostgres !== null)(`a batch on a home in PostgreSQL${skipSuffi
     await batchOf(oneWave)
     counts.length = 0
     const hotRowFirst: Step = async (tables) => accept([await count(tables, null), await tables.item.get(3)])
-    for (const step of [noWave, oneWave, twoWaves, hotRowFirst]) await batchOf(step)
-    // The last batch needs only two round trips, because a read that follows the read of a hot row joins the first wave of reads.
-    expect(counts).toEqual([1, 2, 3, 2])
+    for (const step of [noWave, oneWave, twoWaves, hotRowFirst, hotRowFirst, hotRowFirst]) await batchOf(step)
+    // The last batch needs only two round trips, because its second read has had the same key twice, and is prefetched.
+    expect(counts).toEqual([1, 2, 3, 3, 3, 2])
   })
 
   it('fails only the responsible command if a write that is sent together with the COMMIT fails', async () => {
