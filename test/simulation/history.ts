@@ -103,6 +103,7 @@ export async function history({
   const home = new Postgres('home', schema)
   const otherServers = partitioning?.hasShards ? shardServersOf(partitionCount).slice(1) : otherServersOf(layout)
   const servers = [home, ...otherServers.map((name) => new Postgres(name, schema))]
+  for (const server of servers) server.partitionCount = partitionCount
   const nodesCount = shared ? (sharedNodesCount ?? 2 + (world.seed % 2)) : 1
   const enabled = new Set(components ?? chooseComponents(world))
   const followUps = enabled.has('follow-ups') ? new FollowUps(() => context, partitionCount) : null

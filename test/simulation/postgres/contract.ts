@@ -29,6 +29,8 @@ export type Values = readonly (string | null)[]
 export type Statement = (session: Session, values: Values) => Generator<Wait, Result, void>
 
 export interface Server {
+  /** The number of partitions that have a schema. */
+  readonly partitionCount: number
   readonly name: string
   readonly schema: Readonly<Record<string, AppTable>>
   readonly sessions: Set<Session>

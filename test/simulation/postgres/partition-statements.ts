@@ -1,5 +1,4 @@
 /** Simulates the statements of src/home/postgres/partition-layout.ts. The schemas of all partitions exist from the start. */
-import { partitionsMax } from '../../../dist/app/routing.js'
 import { selectRoot } from '../../../dist/home/postgres/partition-layout.js'
 import * as home from '../../../dist/home/postgres/statements.js'
 import { schemaOf } from './schemas.ts'
@@ -32,6 +31,10 @@ registerParser((text) => {
       rowsOf('server:text database:text connections:int', [{ server: `${name} ${startedAt}`, database: 'sim', connections: 10_000 }]),
     )
   if (!text.startsWith('select nspname from pg_class')) return null
-  const schemas = Array.from({ length: partitionsMax }, (_, index) => ({ nspname: schemaOf(index) }))
-  return nonBlocking(() => rowsOf('nspname:text', schemas))
+  return nonBlocking(({ server }) =>
+    rowsOf(
+      'nspname:text',
+      Array.from({ length: server.partitionCount }, (_, index) => ({ nspname: schemaOf(index) })),
+    ),
+  )
 })

@@ -30,6 +30,7 @@ const walFlushMs = 600
 const usualCommitMsMax = 2.5
 
 export class Postgres implements Server {
+  partitionCount = 1
   readonly name: string
   readonly schema: Readonly<Record<string, AppTable>>
   readonly sessions = new Set<Session>()
