@@ -19,6 +19,7 @@ async function benchOf(root: string) {
   return {
     contenders: (await fileOf('distance/contenders.ts')) as typeof import('./distance/contenders.ts'),
     workloads: (await fileOf('distance/workloads.ts')) as typeof import('./distance/workloads.ts'),
+    auction: (await fileOf('distance/auction.ts')) as typeof import('./distance/auction.ts'),
     kafka: (await fileOf('kafka/comparisons.ts')) as typeof import('./kafka/comparisons.ts'),
     child: (await fileOf('embedded/child.ts')) as typeof import('./embedded/child.ts'),
   }
@@ -94,6 +95,8 @@ const withTables = () => [
     ),
   ),
   compared('TPC-C, 64 connections', tpcc, 'transactions/s'),
+  compared('a lone caller, 10,000 products', orders('headraceOnPostgres', 1, 'tables', 10_000)),
+  compared('auction, one lot', ({ auction }) => auction.bidsWithTables(auction.auction(1), 64, 3), 'bids/s'),
 ]
 
 const group = process.env['BENCH_GROUP']
