@@ -5,7 +5,7 @@
  * A command is never blamed for an unresponsive database. A statement timeout counts against the command only if the
  * statement was actually sent and the database still responds to other queries.
  */
-import type { CompiledQuery, Database, InternalSelectOptions } from '../databases/contract.ts'
+import type { CompiledQuery, Database } from '../databases/contract.ts'
 import { failedBegins, failedCalls, isLockedAtCommit, isOutOfConnections, isRefusedStatement } from '../databases/failure-contract.ts'
 import type { Participant } from '../databases/participant-contract.ts'
 import { templateOf } from '../databases/sql/compiled-queries.ts'
@@ -208,8 +208,6 @@ export const isConflict = (error: unknown): boolean =>
 function recordFailedCall(error: unknown, method: keyof Database, args: readonly unknown[]): void {
   // Record only the first call for each error. Calls that were queued behind the failed call may be rejected with the same error object.
   if (!HeadraceError.is(error) || !(isConflict(error) || isRefusedStatement(error)) || failedCalls.has(error)) return
-  // No handler has asked for the rows of a prefetch, so the next attempt must not wait for them.
-  if (method === 'selectIn' && (args[3] as InternalSelectOptions | undefined)?.isPrefetch === true) return
   if (method !== 'run') failedCalls.set(error, { method, args })
   else {
     const { parts, values } = templateOf(args[0] as CompiledQuery)

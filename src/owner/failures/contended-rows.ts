@@ -27,9 +27,13 @@ export interface ContendedRows {
   readonly rows: RowSelector | null
 }
 
+/** No handler has asked for the rows of a prefetch, so the next attempt must not wait for them. */
+export const isFromPrefetch = (error: unknown): boolean =>
+  (failedCalls.get(error as HeadraceError)?.args[3] as InternalSelectOptions | undefined)?.isPrefetch === true
+
 export function contendedRowsOf(error: HeadraceError): ContendedRows {
   const call = failedCalls.get(error)
-  const { table, rows } = call === undefined ? { table: null, rows: null } : rowsOfCall(call)
+  const { table, rows } = call === undefined || isFromPrefetch(error) ? { table: null, rows: null } : rowsOfCall(call)
   return { database: String(error.details?.['database']), table, rows }
 }
 

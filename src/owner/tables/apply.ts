@@ -7,6 +7,7 @@ import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../..
 import { isRefusedStatement, violationOf } from '../../databases/failure-contract.ts'
 import type { Command } from '../command.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
+import { isFromPrefetch } from '../failures/contended-rows.ts'
 import { decideRetry, isRowLocked } from '../failures/retry-policy.ts'
 import { runInSavepoints } from '../batch/run-in-savepoints.ts'
 import { isBatchedWithTables, segmentsBy } from '../batch/split-into-segments.ts'
@@ -73,8 +74,8 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     await applyTogether(attempt, commands, layout, segment, attempt.mayDefer && !contention.isActive)
     if (layout.isReusable) schemas.left.set(names, layout)
   } catch (error) {
-    // Reading a schema may wait for a lock. If a table has changed after all, the batch still has its free retry (`batch/apply.ts`).
-    if (error !== discarded && !(attempt.mayDefer && isRowLocked(batch.failure))) schemas.clear()
+    // Reading the schemas again would wait for a locked table that only a prefetch has used.
+    if (error !== discarded && !(isRowLocked(batch.failure) && isFromPrefetch(batch.failure))) schemas.clear()
     for (const times of layout?.insertTimes ?? []) times.undo()
     throw error
   }
@@ -186,6 +187,8 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
     const violation = violationOf(batch.failure)
     if (violation === null) throw error
     await batch.rollbackToSavepoint()
+    // An outdated schema may have caused the violation.
+    if (commands.length === 1) await layout.verify()
     for (const times of layout.insertTimes) times.undo()
     for (const command of commands) discardResult(attempt, command)
     ;[results.failed.length, results.keyBlocked.length, attempt.remainingSegments.length] = [failed, behind, left]

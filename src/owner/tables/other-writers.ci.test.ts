@@ -108,6 +108,34 @@ it.skipIf(serverMissing('postgres') !== null)('blames no command for a migration
   expect(await results).toEqual([2])
 })
 
+describe.skipIf(serverMissing('postgres') !== null)('a command is not blamed for an earlier migration', { timeout: 60_000 }, () => {
+  const book: Step = async ({ entry }) => {
+    const id = await entry.nextId()
+    entry.insert({ id })
+    return accept(id)
+  }
+  async function startEntries() {
+    const { handle, runExternal } = await openDatabase('postgres', 'create table entry (id serial primary key)')
+    return { runExternal, ...(await startSteps({ entry: table<{ id: number }>(handle, 'entry').key('id') })) }
+  }
+
+  it('if it runs alone, and its sequence has been renamed', async () => {
+    const shop = await startEntries()
+    await shop.alone(book)
+    await shop.runExternal('alter sequence entry_id_seq rename to numbers')
+    expect(await shop.alone(book)).toEqual([2])
+  })
+
+  it('if it runs under a savepoint after a violation, and its old sequence violates a new check', async () => {
+    const shop = await startEntries()
+    await shop.batch(book)
+    await shop.batch(({ entry }) => entry.insert({ id: 1 }))
+    await shop.runExternal(`create sequence numbers start 100; alter sequence entry_id_seq owned by none;
+      alter table entry alter id set default nextval('numbers'), add check (id >= 100) not valid`)
+    expect(await shop.batch(book)).toEqual([100])
+  })
+})
+
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
   describe.skipIf(missing !== null)(`a command${skipSuffix(missing)}`, { timeout: 60_000 }, () => {

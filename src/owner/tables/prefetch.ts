@@ -71,5 +71,5 @@ export class Predictions {
 
 const byTables = new WeakMap<object, Predictions>()
 
-/** The predictions last as long as the `BoundTables` that they refer to, and so end with any failure. */
+/** The predictions last as long as the `BoundTables` that they refer to, which a failed segment does not leave. */
 export const predictionsOf = (tables: object): Predictions => entryOf(byTables, tables, () => new Predictions())

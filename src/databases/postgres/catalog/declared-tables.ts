@@ -356,8 +356,9 @@ export const tableCatalog: TableCatalog = {
   },
 
   async nextIds(database, { name, identity, sequences }, column, count) {
-    // Under another search path, the name may mean a table with another sequence.
-    const sequence = `case when ${oidOf(name)} = ${identity}::oid then ${literal(sequences?.get(column) ?? '')}
+    // Under another search path, the name may mean a table with another sequence. The sequence may also have been renamed.
+    const known = literal(sequences?.get(column) ?? '')
+    const sequence = `case when ${oidOf(name)} = ${identity}::oid and to_regclass(nullif(${known}, '')) is not null then ${known}
       else (select ${sequenceOfColumn} from pg_attribute left join pg_attrdef on (adrelid, adnum) = (attrelid, attnum)
         where attrelid = ${oidOf(name)} and attname = ${literal(column)}) end`
     // Unlike a query on pg_sequence, the function also sees an ALTER SEQUENCE for which `nextval` had to wait.
