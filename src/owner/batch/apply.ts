@@ -79,6 +79,7 @@ interface SharedBatchState {
    * it.
    */
   mayDefer: boolean
+  /** If true, the next error of unknown cause may be retried with the whole batch, instead of splitting it. */
   hasFreeRetry: boolean
 }
 
@@ -119,9 +120,8 @@ async function applyPart(
     const startedAt = performance.now()
     let result: BatchResult
     let wasCalled = headStart.size !== undefined
-    const { mayDefer } = shared
     try {
-      const plan = { ready, keyBlocked, toPostpone, failed, mayDefer, beforeHandlers: () => (wasCalled = true) }
+      const plan = { ready, keyBlocked, toPostpone, failed, mayDefer: shared.mayDefer, beforeHandlers: () => (wasCalled = true) }
       result = (await headStart.finish(ready)) ?? (await applyBatch(context, plan))
     } catch (error) {
       await headStart.finish()

@@ -34,7 +34,7 @@ import { BoundTables } from './declared-table-registry.ts'
 import type { SpeculativeRun } from './speculative-handler-run.ts'
 import { type SegmentHost, TableSegment } from './speculative-executor.ts'
 
-const leftMax = 100
+const reusableMax = 100
 
 export async function applyTables(attempt: AttemptState, candidates: readonly Command[]): Promise<void> {
   const { batch, violations, contention, schemas } = attempt
@@ -54,10 +54,10 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
   try {
     const definitions = new Set(commands.map(definitionOf))
     const names = String(Array.from(definitions, ({ name }) => name).sort())
-    const left = isAlone(first) ? undefined : (schemas.left.get(names) as BoundTables | undefined)
-    if (schemas.left.size >= leftMax) schemas.left.clear()
-    schemas.left.delete(names)
-    const bound = left?.takeOver(batch) ?? (await BoundTables.of(schemas, batch, definitions, isAlone(first)))
+    const earlier = isAlone(first) ? undefined : (schemas.reusable.get(names) as BoundTables | undefined)
+    if (schemas.reusable.size >= reusableMax) schemas.reusable.clear()
+    schemas.reusable.delete(names)
+    const bound = earlier?.takeOver(batch) ?? (await BoundTables.of(schemas, batch, definitions, isAlone(first)))
     if (!isAlone(first) && markUnbatched(attempt, commands, bound)) return requeue(attempt, [commands])
     const isGuarded = commands.some((command) => violations.isGuarded(command))
     const segment = new TableSegment(hostOf(attempt, commands, bound))
@@ -72,7 +72,7 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     if (contention.watchesHandlers) await contention.beforeHandler(batch, commands)
     if (isGuarded) return await applyOrUndo(attempt, commands, layout, segment)
     await applyTogether(attempt, commands, layout, segment, attempt.mayDefer && !contention.isActive)
-    if (layout.isReusable) schemas.left.set(names, layout)
+    if (layout.isReusable) schemas.reusable.set(names, layout)
   } catch (error) {
     // Reading the schemas again would wait for a locked table that only a prefetch has used.
     if (error !== discarded && !(isRowLocked(batch.failure) && isFromPrefetch(batch.failure))) schemas.clear()

@@ -15,8 +15,8 @@ import { InsertTimes } from './insert-times.ts'
 export type DeclaredTable = Tables[string]
 
 export class TableSchemas {
-  /** The `BoundTables` that finished segments have left, by the names of their commands. They are cleared with the schemas. */
-  readonly left = new Map<string, object>()
+  /** The `BoundTables` of finished segments, keyed by the names of their commands. They are cleared with the schemas. */
+  readonly reusable = new Map<string, object>()
   readonly #handles: ReadonlyMap<string, CatalogHandle>
   readonly #cache = new Map<DeclaredTable, TableSchema>()
   readonly #anyRoleCache = new Map<DeclaredTable, TableSchema>()
@@ -69,7 +69,7 @@ export class TableSchemas {
   }
 
   clear(): void {
-    this.left.clear()
+    this.reusable.clear()
     this.#cache.clear()
     this.#anyRoleCache.clear()
   }

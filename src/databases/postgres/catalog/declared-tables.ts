@@ -3,6 +3,7 @@
  * A write to a table may reach its partitions and inheritance children, so their constraints count as the table's own.
  */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
+import { entryOf } from '../../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { readsLastIdSql } from '../scopes/last-ids.ts'
 import { runQuery, columnSchemasOf, readsLastId } from '../../sql/table-schema.ts'
@@ -350,8 +351,7 @@ export const tableCatalog: TableCatalog = {
   // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on
   // the server, which prevents the commit.
   verify(database, tables) {
-    const text = versionChecks.get(tables) ?? versionCheckOf(tables)
-    versionChecks.set(tables, text)
+    const text = entryOf(versionChecks, tables, () => versionCheckOf(tables))
     return runQuery(database, text).then(([row]) => clockIn(row))
   },
 
